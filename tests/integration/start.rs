@@ -187,6 +187,16 @@ fn a_limit_of_locked_memory_that_is_too_low_for_io_uring() {
     let before = ["prlimit", "--memlock=4096:4096", "setpriv", "--bounding-set=-ipc_lock"];
     let root = Command::new("id").arg("-u").output().unwrap().stdout == b"0\n";
     let before = if root { &before[..] } else { &before[..2] };
+    // Not every kernel counts a ring as locked memory: this one is asked, by io_uring_setup.
+    let setup = "import ctypes; print(ctypes.CDLL(None).syscall(425, 4096, ctypes.create_string_buffer(120)) >= 0)";
+    let mut probe = Command::new(before[0]);
+    let probe = probe.args(&before[1..]).args(["python3", "-c", setup]).output().unwrap();
+    assert!(probe.status.success(), "{probe:?}");
+    if probe.stdout == b"True\n" {
+        fixture.plan.under = before.iter().map(ToString::to_string).collect();
+        fixture.launch();
+        return fixture.finish();
+    }
     judge(&refusal(&fixture, before), &["memlock", "locked", "lockable", "ulimit"]);
     fixture.leave();
 }
