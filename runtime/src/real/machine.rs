@@ -128,7 +128,20 @@ pub fn raise_open_files() -> usize {
     // SAFETY: the call reads one `rlimit`.
     let taken = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) } == 0;
     let now = if taken { raised.rlim_cur } else { limit.rlim_cur };
+    grow_descriptor_table(now.min(WANTED));
     usize::try_from(now).unwrap_or(usize::MAX)
+}
+
+/// The kernel doubles a process's table of descriptors when it is full, and with several threads waits for a grace period of RCU
+/// each time: milliseconds in which the shard that accepts a connection serves nobody. So it gets its whole size at once.
+fn grow_descriptor_table(count: libc::rlim_t) {
+    let last = libc::c_int::try_from(count.saturating_sub(1)).unwrap_or(0);
+    // SAFETY: the call takes numbers only, and makes a descriptor that nobody else has.
+    let copy = unsafe { libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, last) };
+    if copy >= 0 {
+        // SAFETY: it was made just now.
+        unsafe { libc::close(copy) };
+    }
 }
 
 #[cfg(test)]
