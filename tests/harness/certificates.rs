@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, PKCS_ECDSA_P256_SHA256,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
+    SerialNumber,
 };
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
@@ -62,6 +63,29 @@ impl Authority {
         self.issue(name, |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1))
     }
 
+    /// A certificate revocation list in PEM that has the certificates of these names.
+    ///
+    /// # Errors
+    /// The key cannot sign.
+    pub fn revocation_list(&self, names: &[&str]) -> io::Result<String> {
+        let since = rcgen::date_time_ymd(2020, 1, 1);
+        let revoked = |name: &&str| RevokedCertParams {
+            serial_number: serial_number(name),
+            revocation_time: since,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: since,
+            next_update: rcgen::date_time_ymd(4000, 1, 1),
+            crl_number: SerialNumber::from(1 + names.len() as u64),
+            issuing_distribution_point: None,
+            revoked_certs: names.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(io::Error::other)
+    }
+
     fn issue(&self, name: &str, edit: fn(&mut CertificateParams)) -> io::Result<Certificate> {
         let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
@@ -69,6 +93,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.serial_number = Some(serial_number(name));
         edit(&mut params);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         let signed = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
@@ -104,6 +129,11 @@ impl Authority {
         let signature = signature.map_err(|_unspecified| io::Error::other("it cannot sign"))?;
         Ok(format!("{signed}.{}", url(signature.as_ref())))
     }
+}
+
+fn serial_number(name: &str) -> SerialNumber {
+    let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    SerialNumber::from_slice(&digest.as_ref()[..16])
 }
 
 fn url(bytes: &[u8]) -> String {

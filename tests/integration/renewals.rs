@@ -191,6 +191,37 @@ fn s26_old_versions_and_certificates_that_have_run_out_are_refused() {
     fixture.finish();
 }
 
+#[test]
+fn s26_a_certificate_that_is_revoked_is_refused_without_a_restart() {
+    if is_foreign() {
+        return;
+    }
+    let lines = "certificate = \"server.crt\"\nkey = \"server.key\"\n\
+                 client-auth = \"required\"\nclient-ca = \"ours.pem\"\nclient-crl = \"ours.crl\"";
+    let (mut fixture, port) = prepare("revoked", lines);
+    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    let [_, alice, bob] = ["server", "alice", "bob"].map(|name| ours.certificate(name).unwrap());
+    let list = fixture.dir.join("ours.crl");
+    fs::write(&list, ours.revocation_list(&[]).unwrap()).unwrap();
+    fixture.launch();
+    let gets_in = |own: &Certificate| {
+        let client = Client::showing(&ours.file("ours"), own).unwrap();
+        client.connect(port).and_then(|stream| Wire::over(stream).ping()).is_ok()
+    };
+    assert!(gets_in(&alice) && gets_in(&bob));
+    fs::write(&list, ours.revocation_list(&["bob"]).unwrap()).unwrap();
+    until(|| !gets_in(&bob));
+    assert!(gets_in(&alice));
+    fixture.await_log("Revoked");
+    // A list that is lost takes nothing back.
+    fs::write(&list, "").unwrap();
+    until(|| fixture.plan.metric(STALE).unwrap() > 0.0);
+    fs::write(&list, ours.revocation_list(&["bob"]).unwrap().repeat(2)).unwrap();
+    fixture.await_log("two lists of one authority");
+    assert!(gets_in(&alice) && !gets_in(&bob));
+    fixture.finish();
+}
+
 /// Runs a program that has to do with key stores.
 fn run(program: &str, arguments: &[&str], dir: &Path) {
     let output = Command::new(program).args(arguments).current_dir(dir).output().unwrap();

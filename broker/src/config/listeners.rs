@@ -49,6 +49,8 @@ pub struct FileListener {
     pub client_auth: FileClientAuth,
     /// The authorities that sign clients' certificates, in PEM.
     pub client_ca: Option<PathBuf>,
+    /// Their certificate revocation lists, in PEM.
+    pub client_crl: Option<PathBuf>,
     /// Which user a certificate stands for: Kafka's `ssl.principal.mapping.rules`.
     pub principal_mapping: Option<String>,
     /// How clients may log in, by the names of SASL; by default all that is safe here.
@@ -307,6 +309,11 @@ impl FileListener {
         if TAKEN.contains(&name.as_str()) {
             return Err(unfit("this name is taken: `kafka` and `native` are always there"));
         }
+        if self.client_crl.is_some() && self.client_auth == FileClientAuth::None {
+            return Err(unfit(
+                "`client-crl` needs `client-auth`: nobody is asked for a certificate",
+            ));
+        }
         let has_tls = matches!(self.protocol, Protocol::Ssl | Protocol::SaslSsl);
         let has_logins = matches!(self.protocol, Protocol::SaslPlaintext | Protocol::SaslSsl);
         let tls = match (has_tls, self.source(folder).map_err(unfit)?) {
@@ -318,6 +325,7 @@ impl FileListener {
                     FileClientAuth::Required => ClientAuth::Required,
                 },
                 client_ca: self.client_ca.map(|path| folder.join(path)),
+                client_crl: self.client_crl.map(|path| folder.join(path)),
             }),
             (true, None) => {
                 return Err(unfit("TLS needs `certificate` and `key`, or a `keystore`"));

@@ -13,8 +13,8 @@ use crate::config::{BrokerConfig, ListenerConfig, StartError};
 use crate::shard::Shard;
 use crate::shard::listener::{KAFKA_LISTENER, NATIVE_LISTENER, Renewed};
 
-/// How often the files of certificates are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the files of certificates are looked at: a new one is to be served within a second.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A listener that can be opened on every shard.
 #[derive(Clone)]

@@ -1,6 +1,7 @@
 //! What a listener proves itself with, and by whom its clients may be vouched for: files in PEM, or a key store, read anew when
 //! they change.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,9 +10,10 @@ use ring::digest;
 use runtime::{Disk, World};
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use webpki::{BorrowedCertRevocationList, CertRevocationList};
 
 use crate::{provider, store};
 
@@ -39,6 +41,9 @@ pub struct Files {
     pub client_auth: ClientAuth,
     /// The authorities that may have signed it.
     pub client_ca: Option<PathBuf>,
+    /// Certificate revocation lists (RFC 5280, section 5) in PEM, one of each authority in a client's chain. A client of whose
+    /// chain they say nothing is refused, too.
+    pub client_crl: Option<PathBuf>,
 }
 
 /// Where a certificate is, those that lead from it to an authority, and its private key.
@@ -120,13 +125,19 @@ pub struct Contents {
     first: Vec<u8>,
     second: Vec<u8>,
     authorities: Option<Vec<u8>>,
+    revoked: Option<Vec<u8>>,
 }
 
 impl Contents {
     /// To know them again.
     pub fn version(&self) -> Version {
         let mut context = digest::Context::new(&digest::SHA256);
-        let files = [Some(&self.first), Some(&self.second), self.authorities.as_ref()];
+        let files = [
+            Some(&self.first),
+            Some(&self.second),
+            self.authorities.as_ref(),
+            self.revoked.as_ref(),
+        ];
         for file in files.into_iter().flatten() {
             context.update(&file.len().to_be_bytes());
             context.update(file);
@@ -146,6 +157,10 @@ impl Files {
             first: read(disk, first).await?,
             second: read(disk, second).await?,
             authorities: match &self.client_ca {
+                Some(path) => Some(read(disk, path).await?),
+                None => None,
+            },
+            revoked: match &self.client_crl {
                 Some(path) => Some(read(disk, path).await?),
                 None => None,
             },
@@ -177,6 +192,14 @@ impl Files {
                 let verifier = match auth {
                     ClientAuth::Required => verifier,
                     ClientAuth::None | ClientAuth::Requested => verifier.allow_unauthenticated(),
+                };
+                let (verifier, path) = match self.client_crl.as_ref().zip(contents.revoked.as_ref())
+                {
+                    Some((path, pem)) => {
+                        let lists = revocation_lists(pem).map_err(|error| unfit(path, error))?;
+                        (verifier.with_crls(lists), path)
+                    }
+                    None => (verifier, path),
                 };
                 builder.with_client_cert_verifier(
                     verifier.build().map_err(|error| unfit(path, error))?,
@@ -294,6 +317,25 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
         Ok(_) => Err("there is no certificate in PEM in it".to_owned()),
         Err(error) => Err(error.to_string()),
     }
+}
+
+fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    let found: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(pem).collect();
+    let found = found.map_err(|error| error.to_string())?;
+    if found.is_empty() {
+        // A file that is half written must not let everybody in again.
+        return Err("there is no certificate revocation list in PEM in it".to_owned());
+    }
+    let mut scopes = BTreeSet::new();
+    for list in &found {
+        let list = BorrowedCertRevocationList::from_der(list).map_err(|error| error.to_string())?;
+        let list = CertRevocationList::from(list);
+        let point = list.issuing_distribution_point().map(<[u8]>::to_vec);
+        if !scopes.insert((list.issuer().to_vec(), point)) {
+            return Err("it has two lists of one authority: keep the newer one".to_owned());
+        }
+    }
+    Ok(found)
 }
 
 fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {

@@ -56,6 +56,7 @@ fn setting(client_auth: ClientAuth) -> Setting {
             source: pem("/tls/server.pem", "/tls/server.key"),
             client_auth,
             client_ca: Some("/tls/ca.pem".into()),
+            client_crl: None,
         },
         ca: ours.pem().into_bytes(),
         server: issue(&ours, "server"),
