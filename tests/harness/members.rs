@@ -105,9 +105,9 @@ impl<W> Members<W> {
     /// Not all of them do.
     pub fn all_say(&mut self, numbers: &[usize], which: fn(&W) -> bool) -> Result<(), String> {
         let mut missing: BTreeSet<usize> = numbers.iter().copied().collect();
-        let from = self.words.len();
+        let mut heard = self.words.len();
         self.wait(&format!("members {numbers:?} have work"), |all| {
-            for (member, word) in &all.words[from..] {
+            for (member, word) in &all.words[std::mem::replace(&mut heard, all.words.len())..] {
                 if which(word) {
                     missing.remove(member);
                 }

@@ -2,15 +2,15 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::batch;
 use crate::wire::Wire;
 
-/// Records of one batch, and the pause after it.
-const BATCH: i64 = 5;
+/// Records of one batch at least, and the pause after it.
+const BATCH_MIN: i64 = 5;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A writer that goes on until it is stopped.
@@ -19,6 +19,7 @@ pub struct Stream {
     topic: String,
     partitions: i32,
     ending: Arc<AtomicBool>,
+    written: Arc<AtomicI64>,
     writer: Option<JoinHandle<()>>,
 }
 
@@ -28,15 +29,32 @@ impl Stream {
     /// # Errors
     /// The topic cannot be created.
     pub fn start(port: u16, topic: &str, partitions: i32) -> io::Result<Self> {
+        Self::start_at(port, topic, partitions, 0)
+    }
+
+    /// The same with about so many records a second, if that is more than 250.
+    ///
+    /// # Errors
+    /// The topic cannot be created.
+    pub fn start_at(port: u16, topic: &str, partitions: i32, rate: i64) -> io::Result<Self> {
         let code = Wire::connect(port)?.create_topic(topic, partitions, &[])?;
         if code != 0 {
             return Err(io::Error::other(format!("creating {topic}: error {code}")));
         }
         let ending = Arc::new(AtomicBool::new(false));
         let (name, ended) = (topic.to_owned(), Arc::clone(&ending));
-        let writer = thread::spawn(move || write(port, &name, partitions, &ended));
+        let written = Arc::new(AtomicI64::new(0));
+        let (count, size) =
+            (Arc::clone(&written), BATCH_MIN.max(rate * PAUSE.as_millis() as i64 / 1_000));
+        let writer =
+            thread::spawn(move || write(port, &name, (partitions, size), (&ended, &count)));
         let topic = topic.to_owned();
-        Ok(Self { port, topic, partitions, ending, writer: Some(writer) })
+        Ok(Self { port, topic, partitions, ending, written, writer: Some(writer) })
+    }
+
+    /// How many records were acknowledged.
+    pub fn written(&self) -> i64 {
+        self.written.load(Ordering::Relaxed)
     }
 
     /// Writes no more.
@@ -83,14 +101,19 @@ fn now_ms() -> i64 {
 }
 
 /// Writes to each partition in turn. A batch that is not acknowledged is sent again, so it may be there twice.
-fn write(port: u16, topic: &str, partitions: i32, ending: &AtomicBool) {
+fn write(
+    port: u16,
+    topic: &str,
+    (partitions, size): (i32, i64),
+    (ending, written): (&AtomicBool, &AtomicI64),
+) {
     let mut wire = None;
     let mut turn = 0_i64;
     while !ending.load(Ordering::Relaxed) {
         let partition = i32::try_from(turn % i64::from(partitions)).unwrap_or(0);
-        let records: Vec<Vec<u8>> = (0..BATCH)
+        let records: Vec<Vec<u8>> = (0..size)
             .map(|at| {
-                let key = format!("key-{partition}-{}", (turn * BATCH + at) % 7);
+                let key = format!("key-{partition}-{}", (turn * size + at) % 7);
                 batch::record(at, key.as_bytes(), format!("{turn}.{at}").as_bytes())
             })
             .collect();
@@ -102,6 +125,7 @@ fn write(port: u16, topic: &str, partitions: i32, ending: &AtomicBool) {
             Some(Ok(_)) => {}
             Some(Err(_)) | None => wire = None,
         }
+        written.store(turn * size, Ordering::Relaxed);
         thread::sleep(PAUSE);
     }
 }

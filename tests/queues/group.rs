@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tests::broker::Plan;
 use tests::members::Members;
 use tests::programs::Program;
 use tests::wire::{Bytes, Wire};
 
-use crate::history::{self, Anomaly, Place, Word};
+use crate::history::{self, History, Kill, Word};
 
 /// Whatever a group is to do, it does it within this time or not at all.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -23,26 +23,43 @@ pub(crate) struct Group {
     plan: Plan,
     topic: String,
     members: Members<Word>,
+    kills: Vec<Kill>,
+    is_ordered: bool,
 }
 
 impl Group {
-    pub(crate) fn new(client: &Program, plan: &Plan, topic: &str) -> Self {
+    pub(crate) fn new(client: &Program, plan: &Plan, topic: &str, is_ordered: bool) -> Self {
         let members = Members::new(PATIENCE, history::read);
-        Self { client: client.clone(), plan: plan.clone(), topic: topic.to_owned(), members }
+        Self {
+            client: client.clone(),
+            plan: plan.clone(),
+            topic: topic.to_owned(),
+            members,
+            kills: Vec::new(),
+            is_ordered,
+        }
     }
 
     fn name(&self) -> String {
         format!("workers-{}", self.client.name)
     }
 
-    /// A share group begins at the end otherwise.
-    pub(crate) fn begins_at_the_beginning(&self) -> Result<(), String> {
+    /// Gives the group its settings.
+    pub(crate) fn configure(&self) -> Result<(), String> {
+        if self.is_ordered {
+            self.set("share.ordering", "key")?;
+        }
+        // A share group begins at the end otherwise.
+        self.set("share.auto.offset.reset", "earliest")
+    }
+
+    fn set(&self, name: &str, value: &str) -> Result<(), String> {
         const GROUP: i8 = 32;
         const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
         const SET: i8 = 0;
         let set = || -> io::Result<i64> {
             let body = Bytes::default().i32(1).i8(GROUP).text(&self.name()).i32(1);
-            let body = body.text("share.auto.offset.reset").i8(SET).text("earliest").i8(0);
+            let body = body.text(name).i8(SET).text(value).i8(0);
             let mut answer =
                 Wire::connect(self.plan.kafka)?.call(INCREMENTAL_ALTER_CONFIGS, 0, &body)?;
             answer.i32()?;
@@ -66,56 +83,54 @@ impl Group {
     /// The member that has been there for longest is no more, without a word.
     pub(crate) fn kill_first(&mut self) -> io::Result<()> {
         let Some(first) = self.members.living().first().copied() else { return Ok(()) };
-        self.members.kill(first)?;
-        self.note_kill();
-        Ok(())
+        self.note_kill(Some(first));
+        self.members.kill(first)
     }
 
-    /// Somebody was killed. What was said before stands before that.
-    pub(crate) fn note_kill(&mut self) {
-        let deadline = Instant::now() + Duration::from_millis(200);
-        while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-            self.members.listen(left);
-        }
-        self.members.words.push((usize::MAX, Word::Killed));
+    /// A member is about to be killed, or else the broker.
+    pub(crate) fn note_kill(&mut self, member: Option<usize>) {
+        self.kills.push(Kill { member, at: now() });
     }
 
     /// Every member has got something since now.
     pub(crate) fn all_work(&mut self) -> Result<(), String> {
         let living = self.members.living();
-        self.members.all_say(&living, |word| matches!(word, Word::Got(..)))
+        self.members.all_say(&living, |word| matches!(word, Word::Got { .. }))
     }
 
-    /// The group finishes records that were not even written yet.
+    /// The group finishes a record that it gets from now on.
     pub(crate) fn works_on(&mut self) -> Result<(), String> {
-        let newest = self.places(|word| matches!(word, Word::Got(..))).last().copied();
-        let from = self.members.words.len();
+        let (since, mut heard, mut fresh) = (now(), self.members.words.len(), BTreeSet::new());
         self.members.wait("the group works on", |members| {
-            members.words[from..].iter().any(|(_, word)| {
-                matches!(word, Word::Done(place) if newest.is_none_or(|newest| *place > newest))
+            let news = &members.words[std::mem::replace(&mut heard, members.words.len())..];
+            news.iter().any(|(_, word)| match word {
+                Word::Got { place, at, .. } if *at > since => {
+                    fresh.insert(*place);
+                    false
+                }
+                Word::Done(place) => fresh.contains(place),
+                Word::Got { .. } | Word::GivenBack(_) => false,
             })
         })
     }
 
-    fn places(&self, which: impl Fn(&Word) -> bool) -> BTreeSet<Place> {
-        let words = self.members.words.iter().map(|(_, word)| word).filter(|word| which(word));
-        let place = |word: &Word| match word {
-            Word::Got(place, _) | Word::Done(place) | Word::GivenBack(place) => Some(*place),
-            Word::Killed => None,
-        };
-        words.filter_map(place).collect()
-    }
-
-    /// Every record is done.
-    pub(crate) fn finishes(&mut self, ends: &[i64]) -> Result<(), String> {
+    /// Listens until the members have nothing left to do; whether what was heard can be.
+    pub(crate) fn finishes(&mut self, ends: &[i64]) -> Result<String, String> {
         let mut heard = (0, Instant::now());
-        self.members.wait("the group finishes everything", |members| {
-            if heard.0 < members.words.len() {
-                heard = (members.words.len(), Instant::now());
+        loop {
+            self.members.listen(QUIET);
+            if heard.0 < self.members.words.len() {
+                heard = (self.members.words.len(), Instant::now());
             }
-            // Members wait, so whatever is left would come at once.
-            heard.1.elapsed() > QUIET && anomalies(&members.words, ends).is_empty()
-        })
+            // Far more than two words for each delivery: they would go on for ever.
+            let is_endless = heard.0 as i64 > 20 * ends.iter().sum::<i64>();
+            if heard.1.elapsed() >= QUIET || is_endless {
+                let verdict = self.judge(ends);
+                if verdict.is_ok() || heard.1.elapsed() > PATIENCE || is_endless {
+                    return verdict;
+                }
+            }
+        }
     }
 
     /// Every member that is left goes by itself.
@@ -124,26 +139,27 @@ impl Group {
         self.members.leave(&living)
     }
 
-    /// Whether what was heard can be.
-    pub(crate) fn judge(&self, ends: &[i64]) -> Result<String, String> {
-        let found = anomalies(&self.members.words, ends);
-        if !found.is_empty() {
+    fn judge(&self, ends: &[i64]) -> Result<String, String> {
+        let (words, kills) = (&self.members.words, &self.kills);
+        let found = History { words, kills, ends, is_ordered: self.is_ordered }.check();
+        if let Some(first) = found.first() {
+            let said: Vec<_> = words.iter().filter(|(_, it)| it.place() == first.place()).collect();
             return Err(format!(
-                "{} anomalies, such as {:?}",
-                found.len(),
-                &found[..found.len().min(5)]
+                "{} anomalies, such as {first:?}: {said:?}; {kills:?}",
+                found.len()
             ));
         }
-        let words = &self.members.words;
         let count = |which: fn(&Word) -> bool| words.iter().filter(|(_, word)| which(word)).count();
-        let got = count(|word| matches!(word, Word::Got(..)));
+        let got = count(|word| matches!(word, Word::Got { .. }));
         let records: i64 = ends.iter().sum();
         let given_back = count(|word| matches!(word, Word::GivenBack(_)));
-        Ok(format!("{records} records, handed out {got} times, {given_back} given back"))
+        let kills = kills.len();
+        Ok(format!(
+            "{records} records, handed out {got} times, {given_back} given back, {kills} kills"
+        ))
     }
 }
 
-fn anomalies(words: &[(usize, Word)], ends: &[i64]) -> Vec<Anomaly> {
-    let words: Vec<Word> = words.iter().map(|(_, word)| word.clone()).collect();
-    history::check(&words, ends)
+fn now() -> history::Micros {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }

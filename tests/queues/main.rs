@@ -21,9 +21,6 @@ mod history;
 
 use group::Group;
 
-/// Fewer than there are members: only a share group has work for all of them.
-const PARTITIONS: i32 = 2;
-
 #[derive(Debug, Parser)]
 #[command(name = "queues", about = "real clients in share groups, killed and joined by others")]
 struct Options {
@@ -39,6 +36,18 @@ struct Options {
     /// How often a member and the broker are killed, each.
     #[arg(long, default_value_t = 1)]
     kills: u32,
+    /// Fewer than there are members: only a share group has work for all of them.
+    #[arg(long, default_value_t = 2)]
+    partitions: i32,
+    /// Members at a time.
+    #[arg(long, default_value_t = 3)]
+    members: u32,
+    /// So many records at least; they are written fast enough for that to take about a minute.
+    #[arg(long, default_value_t = 0)]
+    records: i64,
+    /// The group has `share.ordering=key`.
+    #[arg(long)]
+    ordered: bool,
 }
 
 fn main() -> ExitCode {
@@ -121,10 +130,11 @@ fn live(
         plan.arguments = vec!["--shards".into(), options.shards.to_string()];
     }
     let mut broker = Broker::start(&plan)?;
-    let mut stream = Stream::start(plan.kafka, "queue", PARTITIONS)?;
-    let mut group = Group::new(client, &plan, "queue");
-    let mut told = group.begins_at_the_beginning();
-    for _ in 0..3 {
+    let mut stream =
+        Stream::start_at(plan.kafka, "queue", options.partitions, options.records / 60)?;
+    let mut group = Group::new(client, &plan, "queue", options.ordered);
+    let mut told = group.configure();
+    for _ in 0..options.members {
         group.join()?;
     }
     for _ in 0..options.kills {
@@ -132,15 +142,18 @@ fn live(
         group.kill_first()?;
         group.join()?;
         told = told.and_then(|()| group.works_on());
+        group.note_kill(None);
         broker.kill()?;
-        group.note_kill();
         broker = Broker::start(&plan)?;
         told = told.and_then(|()| group.works_on());
     }
+    while told.is_ok() && stream.written() < options.records {
+        told = group.works_on();
+    }
     stream.stop()?;
     let ends = stream.ends()?;
-    let told = told.and_then(|()| group.finishes(&ends)).and_then(|()| group.leave());
-    let told = told.and_then(|()| group.judge(&ends));
+    let told = told.and_then(|()| group.finishes(&ends));
+    let told = told.and_then(|verdict| group.leave().map(|()| verdict));
     // Members that a failure left over go at once.
     drop(group);
     let stopped = broker.stop()?;

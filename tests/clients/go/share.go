@@ -51,13 +51,14 @@ func runShare(bootstrap, group, topic string) {
 		poll, done := context.WithTimeout(ctx, 200*time.Millisecond)
 		fetches := client.PollFetches(poll)
 		done()
+		now := time.Now().UnixMicro()
 		type verdict struct {
 			partition int32
 			line      string
 		}
 		var said []verdict
 		fetches.EachRecord(func(r *kgo.Record) {
-			say("R %d %d %d", r.Partition, r.Offset, r.DeliveryCount())
+			say("R %d %d %d %d %s", r.Partition, r.Offset, r.DeliveryCount(), now, r.Key)
 			status, word := kgo.AckAccept, "K"
 			if r.Offset%100 == 99 {
 				status, word = kgo.AckReject, "X"

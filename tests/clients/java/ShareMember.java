@@ -1,4 +1,6 @@
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -16,7 +18,8 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 /**
  * A member of a share group: ShareMember BOOTSTRAP GROUP TOPIC.
  *
- * <p>It says on standard output what happens, a line each: "R partition offset count" for a record that it got, and once the
+ * <p>It says on standard output what happens, a line each: "R partition offset count time key" for a record that it got, with
+ * the microseconds since 1970 at which its poll ended, and once the
  * broker has confirmed what became of that, "K partition offset" if it was accepted, "L ..." if it was given back, "X ..." if it
  * was rejected; "E reason" for an error that it goes on after. Of records whose offsets end with 7 the first delivery is given
  * back, those that end with 99 are rejected. It leaves when standard input ends.
@@ -55,12 +58,13 @@ public final class ShareMember {
 
     private static void work(KafkaShareConsumer<String, String> consumer) {
         ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(200));
+        long now = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
         List<String> said = new ArrayList<>();
         List<Integer> partitions = new ArrayList<>();
         for (ConsumerRecord<String, String> record : records) {
             int count = record.deliveryCount().orElse((short) 0);
             String place = record.partition() + " " + record.offset();
-            say("R " + place + " " + count);
+            say("R " + place + " " + count + " " + now + " " + record.key());
             if (record.offset() % 100 == 99) {
                 consumer.acknowledge(record, AcknowledgeType.REJECT);
                 said.add("X " + place);

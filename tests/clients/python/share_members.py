@@ -4,6 +4,7 @@ It says the same as tests/clients/java/ShareMember.java, and does the same with 
 
 import sys
 import threading
+import time
 
 from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer
 
@@ -14,12 +15,14 @@ def say(line):
 
 def work(consumer):
     said = []
-    for message in consumer.poll(0.2):
+    messages = consumer.poll(0.2)
+    now = time.time_ns() // 1000
+    for message in messages:
         if message.error():
             say(f"E {message.error()}")
             continue
         partition, offset, count = message.partition(), message.offset(), message.delivery_count()
-        say(f"R {partition} {offset} {count}")
+        say(f"R {partition} {offset} {count} {now} {message.key().decode()}")
         if offset % 100 == 99:
             verdict, word = AcknowledgeType.REJECT, "X"
         elif offset % 10 == 7 and count == 1:
