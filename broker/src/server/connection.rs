@@ -14,6 +14,7 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::pin;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -275,8 +276,13 @@ impl Connection {
             self.client.leave();
             pending::<()>().await;
         });
+        // It was asked a moment ago, and one that lets others go first would take a second time for its turn.
+        let mut is_woken = false;
         poll_fn(|context| {
-            let handled = handling.as_mut().poll(context);
+            let handled = match std::mem::replace(&mut is_woken, true) {
+                true => handling.as_mut().poll(context),
+                false => Poll::Pending,
+            };
             if handled.is_pending() && self.client.waits() {
                 let _never_ends = listening.as_mut().poll(context);
             }

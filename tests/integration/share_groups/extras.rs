@@ -89,6 +89,45 @@ fn rejected_records_arrive_in_the_dead_letter_queue() {
     assert_eq!(letters(&mut client, "dlq.t", 1), [letter]);
 }
 
+/// A worker that falls over one record gives back all that came with it.
+#[test]
+fn a_poison_record_among_500_is_given_up_alone() {
+    const POISON: i64 = 123;
+    let (server, mut client) = begin(&[("errors.deadletterqueue.topic.name", "dlq.t")]);
+    let allowed = [("errors.deadletterqueue.group.enable", "true")];
+    assert_eq!(client.create("dlq.t", 1, &allowed), ErrorCode::None);
+    produce(&mut client, 500);
+    let mut one = Member::join(&server, "one");
+    let (mut accepted, mut falls) = (Vec::new(), 0);
+    while accepted.len() < 499 || falls < 5 {
+        let got = one.wait_for_some(500);
+        let offsets = got.iter().flat_map(|(first, last, _)| *first..=*last);
+        let verdict = if offsets.clone().any(|offset| offset == POISON) {
+            falls += 1;
+            RELEASE
+        } else {
+            accepted.extend(offsets);
+            ACCEPT
+        };
+        let said: Vec<_> = got.iter().map(|(first, last, _)| (*first, *last, verdict)).collect();
+        assert_eq!(one.acknowledge(&said), ErrorCode::None);
+    }
+    accepted.sort_unstable();
+    assert!(accepted.into_iter().eq((0..500).filter(|offset| *offset != POISON)));
+    let headers = [
+        "__dlq.errors.topic=t",
+        "__dlq.errors.partition=0",
+        "__dlq.errors.offset=123",
+        "__dlq.errors.group=g",
+        "__dlq.errors.delivery.count=5",
+        "__dlq.errors.message=Offset delivery count exceeded the threshold.",
+    ];
+    assert_eq!(
+        letters(&mut client, "dlq.t", 1),
+        [(None, None, headers.map(str::to_owned).to_vec())]
+    );
+}
+
 #[test]
 fn a_queue_is_made_when_it_is_needed_if_the_broker_may() {
     const MAY: &str = "errors.deadletterqueue.auto.create.topics.enable";
@@ -148,6 +187,30 @@ fn keyed(keys: &[&str], (name, value): (&str, &str)) -> Vec<u8> {
     let mut bytes = Vec::new();
     builder.build(&mut bytes).unwrap();
     bytes
+}
+
+#[test]
+fn room_in_a_full_window_goes_to_the_member_that_waits() {
+    if is_foreign() {
+        return;
+    }
+    let server = Server::start(&["--shards", "1"]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    let locks = ("share.partition.max.record.locks", "100");
+    set(&mut client, &[("share.auto.offset.reset", "earliest"), locks]);
+    produce(&mut client, 200);
+    let [mut busy, mut idle] = ["busy", "idle"].map(|name| Member::join(&server, name));
+    assert_eq!(busy.wait_for_some(500), [(0, 99, 1)]);
+    let waits = || server.plan.metric("corelog_fetch_waits_total").unwrap();
+    let (before, deadline) = (waits(), Instant::now() + PATIENCE);
+    idle.wait_ms = 10_000;
+    let waiting = std::thread::spawn(move || (idle.fetch(500), idle));
+    while waits() == before {
+        assert!(Instant::now() < deadline, "nobody waits");
+    }
+    assert_eq!(busy.fetch_and(500, &[(0, 99, ACCEPT)]), Ok(vec![]));
+    assert_eq!(waiting.join().unwrap().0, [(100, 199, 1)]);
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub(crate) struct Wish {
     /// No more than that, even if a batch has more.
     pub(crate) exactly: bool,
     pub(crate) max_bytes: usize,
+    /// From then on it takes what there is, however little.
+    pub(crate) gathers_until: Nanos,
 }
 
 /// What was seen of a partition that had nothing to give.
@@ -48,6 +50,8 @@ struct Seen {
     /// The end of what readers may see; `None` if there is no room for more before somebody acknowledges.
     end: Option<i64>,
     committed: bool,
+    /// There is a little, which is handed out then if no more has come.
+    gathers_until: Option<Nanos>,
 }
 
 /// What a member gets of one partition.
@@ -77,7 +81,7 @@ impl Part {
             pieces: Vec::new(),
             bytes: 0,
             acquired: Vec::new(),
-            seen: Seen { openings: 0, end: None, committed: false },
+            seen: Seen { openings: 0, end: None, committed: false, gathers_until: None },
         }
     }
 
@@ -136,6 +140,8 @@ pub(crate) async fn fetch(
             shard.metrics.add(Count::FetchWaits, 1);
         }
         shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
+        let gathered = parts.iter().filter_map(|part| part.seen.gathers_until);
+        let deadline = gathered.fold(deadline, Nanos::min);
         let news = news(shard, wish, partitions, &parts, deadline);
         until_news(shard, news, (deadline, client)).await;
         shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
@@ -246,10 +252,17 @@ async fn take(
         })?;
         let end =
             if committed { partition.last_stable_offset() } else { partition.high_watermark() };
-        seen = Seen { openings, end: next.map(|_| end), committed };
+        seen = Seen { openings, end: next.map(|_| end), committed, gathers_until: None };
         let Some(from) = next.filter(|next| *next < end) else { break };
         if left.records <= 0 || left.bytes == 0 {
             break;
+        }
+        let now = shard.world.now();
+        if settings.in_key_order && now < wish.gathers_until {
+            let until = share.look(|it| it.gathers_until(now, left.records, end, &settings.rules));
+            if let Some(until) = until.flatten() {
+                return Ok(Part::nothing(Seen { end: None, gathers_until: Some(until), ..seen }));
+            }
         }
         // Records that have waited for others of their key lie scattered among those that are known.
         let known = if settings.looks_into_records() { (known - from).max(0) } else { 0 };

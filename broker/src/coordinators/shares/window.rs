@@ -128,6 +128,11 @@ const ARCHIVED: i8 = 4;
 /// However records are given up and finished in turn, what must be written stays small.
 const SPANS_MAX: usize = 10_000;
 
+/// For so long after one answer the next one may wait to be larger,
+const GATHER_MAX: Duration = Duration::from_millis(5);
+/// while it has less than one part in so many of what members have in hand.
+const GATHER_PART: i64 = 3;
+
 /// The offset of a record, and where it lies: see [`Batch::bytes`].
 pub(crate) type Seen = (i64, (u32, u32));
 
@@ -139,6 +144,8 @@ pub(crate) struct Window {
     spans: Spans,
     /// No lock ends before.
     wake_at: Nanos,
+    /// When somebody last got records.
+    handed_at: Nanos,
     /// Rises with everything that must be written.
     changes: u64,
     /// Rises when there may be more to hand out than before.
@@ -156,6 +163,7 @@ impl Window {
             end: start,
             spans: Spans::default(),
             wake_at: Nanos::MAX,
+            handed_at: Nanos::ZERO,
             changes: 0,
             openings: 0,
             keys: Keys::default(),
@@ -278,6 +286,26 @@ impl Window {
     pub(crate) fn next(&self, rules: &Rules) -> Option<i64> {
         let free = self.spans.iter().find(|span| span.state == State::Available);
         free.map(|span| span.first).or_else(|| (self.room(rules) > 0).then_some(self.end))
+    }
+
+    /// Until when a member that wants so many records had better wait for more room, in a log that ends at `log_end`.
+    ///
+    /// In key order each acknowledgement frees an odd part of a full window. Handed out at once, parts are split and never joined,
+    /// until answers have a few records each: TCP's silly window syndrome (RFC 813), and the same cure.
+    pub(crate) fn gathers_until(
+        &self,
+        now: Nanos,
+        wanted: i64,
+        log_end: i64,
+        rules: &Rules,
+    ) -> Option<Nanos> {
+        let (until, room) = (self.handed_at + GATHER_MAX, self.room(rules).max(0));
+        if now >= until || log_end - self.end <= room {
+            return None;
+        }
+        let available = self.spans.iter().filter(|span| span.state == State::Available);
+        let free = room + available.map(Span::records).sum::<i64>();
+        (free < wanted.min(self.acquired() / GATHER_PART)).then_some(until)
     }
 
     /// What may be handed out between two offsets.

@@ -26,6 +26,8 @@ use crate::shard::metrics::Count;
 
 /// A client that wants so many records at most, and not up to the end of a batch.
 const RECORD_LIMIT: i8 = 1;
+/// A member waits no longer for a larger answer: others that want less may take all room as it comes.
+const GATHER_MAX: Duration = Duration::from_millis(50);
 /// The longest time for which a member is held back at once, if its locks do not end before. It must not take the broker for dead.
 const HELD_BACK_MAX: Duration = Duration::from_secs(10);
 
@@ -114,10 +116,15 @@ async fn serve(
     let now = shard.world.now();
     let owes = request.account.as_ref().is_some_and(|account| account.owes_reading(now));
     if !body.is_renew_ack && !owes {
+        if !places.is_empty() && shard.waiting_fetches.get() > 0 {
+            // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
+            shard.world.turn().await;
+        }
         let wish = Wish {
             who: who.clone(),
             records: body.max_records.into(),
             exactly: body.share_acquire_mode == RECORD_LIMIT,
+            gathers_until: deadline.min(now + GATHER_MAX),
             max_bytes: usize::try_from(body.max_bytes)
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),

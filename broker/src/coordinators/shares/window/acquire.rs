@@ -148,6 +148,7 @@ impl Window {
             (span.state, span.count) = changes[number].clone();
         });
         if !taking.taken.is_empty() {
+            self.handed_at = now;
             self.wake_at = self.wake_at.min(until);
         }
         taking.taken

@@ -237,3 +237,19 @@ fn what_makes_no_sense_changes_nothing() {
     assert_eq!(others.map_err(|wrong| wrong.code), Err(ErrorCode::InvalidRecordState));
     assert_eq!(window.keep(), before);
 }
+
+#[test]
+fn a_little_room_in_a_busy_window_gathers_for_a_moment() {
+    let (rules, now) = (rules(), Nanos::ZERO + Duration::from_secs(1));
+    let gathers = |in_hand: i64, wanted, log_end, later| {
+        let mut window = Window::restore(&Kept::default());
+        let ask = Ask { member: Arc::from("a"), records: in_hand, exactly: true };
+        window.acquire(now, &ask, (0, [Batch::whole(0, 99, true)].into_iter()), &rules);
+        window.gathers_until(now + later, wanted, log_end, &rules)
+    };
+    assert_eq!(gathers(90, 50, 1_000, Duration::ZERO), Some(now + GATHER_MAX));
+    assert_eq!(gathers(90, 50, 1_000, GATHER_MAX), None, "the others are slow");
+    assert_eq!(gathers(90, 10, 1_000, Duration::ZERO), None, "no more is wanted");
+    assert_eq!(gathers(90, 50, 100, Duration::ZERO), None, "there is no more");
+    assert_eq!(gathers(70, 50, 1_000, Duration::ZERO), None, "too much would lie idle");
+}
