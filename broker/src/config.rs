@@ -136,6 +136,8 @@ pub struct Authorization {
     pub super_users: BTreeSet<String>,
     /// What no rule is about, everybody may use.
     pub allow_everyone_if_no_acl_found: bool,
+    /// The audit log goes to an internal topic, too.
+    pub audit_topic: bool,
 }
 
 /// The address itself, unless it stands for all of a machine's.
@@ -212,6 +214,10 @@ pub struct Limits {
     pub groups_max: usize,
     /// Transactional ids whose coordinator this broker is, over all shards.
     pub transactional_ids_max: usize,
+    /// Transactions that are open.
+    pub open_transactions_max: usize,
+    /// Those of one user who has a name.
+    pub open_transactions_per_user_max: usize,
     /// Commits of offsets that one group may make a second; 0 is no limit.
     pub group_commits_per_second: u32,
     /// New producer ids a minute; 0 is no limit.
@@ -241,6 +247,8 @@ impl Default for Limits {
             partitions_max: 20_000,
             groups_max: 10_000,
             transactional_ids_max: 100_000,
+            open_transactions_max: 10_000,
+            open_transactions_per_user_max: 5_000,
             group_commits_per_second: 0,
             producer_ids_per_minute: 10_000,
             producers_max: 100_000,
@@ -329,6 +337,8 @@ pub struct FileConfig {
     pub super_users: Vec<String>,
     /// Whether everybody may use what no rule is about.
     pub allow_everyone_if_no_acl_found: bool,
+    /// Whether the audit log goes to the topic `__corelog_audit`, too.
+    pub audit_topic: bool,
     /// Bounds on what strangers may use.
     pub limits: Limits,
 }
@@ -364,6 +374,9 @@ impl FileConfig {
                             allow-everyone-if-no-acl-found mean nothing";
                 return wrong(what.to_owned());
             }
+            None if self.audit_topic => {
+                return wrong("audit-topic needs authorization = \"acl\"".to_owned());
+            }
             None => return Ok(None),
         }
         let is_principal = |name: &&String| {
@@ -375,6 +388,7 @@ impl FileConfig {
         Ok(Some(Authorization {
             super_users: self.super_users.iter().cloned().collect(),
             allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
+            audit_topic: self.audit_topic,
         }))
     }
 

@@ -49,6 +49,7 @@ mod coordinators {
 
 /// Requests to the controller of the cluster: topics, configs, producer ids.
 mod controller {
+    pub(crate) mod audit_topic;
     pub(crate) mod configs;
     pub(crate) mod decide;
     pub(crate) mod producer_ids;

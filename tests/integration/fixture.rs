@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tests::broker::{Broker, Kind, Plan};
+use tests::cluster::{Cluster, Shape};
 use tests::place;
 use tests::seeded::Seeded;
 use tests::wire::Wire;
@@ -137,4 +138,28 @@ impl Fixture {
 pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock after 1970");
     i64::try_from(since.as_millis()).expect("a clock before the year 292 million")
+}
+
+/// One coordinator and so many small brokers with this configuration; none where another broker is tested.
+pub(crate) fn start_cluster(name: &str, brokers: u8, config: &str) -> Option<Cluster> {
+    if is_foreign() {
+        return None;
+    }
+    let dir = place::scratch(name).unwrap();
+    let file = dir.join("broker.toml");
+    fs::write(&file, config).unwrap();
+    let of_name = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
+    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ of_name);
+    let arguments = ["--shards", "1", "--memory", "64MiB", "--config", &file.to_string_lossy()];
+    let arguments = arguments.map(str::to_owned).to_vec();
+    let shape = Shape { coordinators: 1, brokers: brokers.into(), arguments, ..Shape::default() };
+    Some(Cluster::start(&dir, shape, &mut seeded).unwrap())
+}
+
+/// All members must stop when they are asked to.
+pub(crate) fn end_cluster(mut cluster: Cluster) {
+    for member in cluster.brokers.iter_mut().rev().chain(&mut cluster.coordinators) {
+        member.stop().unwrap();
+    }
+    fs::remove_dir_all(&cluster.dir).unwrap();
 }

@@ -42,8 +42,11 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize) {
     let machine = Member::Broker(BROKER).machine();
     let (served, mut config) = (sim.shards(machine, 1), only_broker(BROKER));
     // What no rule is about, everybody may use: the rules here are all about topics.
-    let authorization =
-        Authorization { super_users: BTreeSet::new(), allow_everyone_if_no_acl_found: true };
+    let authorization = Authorization {
+        super_users: BTreeSet::new(),
+        allow_everyone_if_no_acl_found: true,
+        audit_topic: false,
+    };
     config.authorization = (rules > 0).then_some(authorization);
     let address = config.kafka.to_string();
     // On a machine of its own: what it does is not counted.

@@ -9,7 +9,8 @@ use protocol::metadata::control::{
 };
 use protocol::metadata::{Image, Resource, topic_name};
 
-use crate::controller::decide::{decide, unexpected};
+use crate::controller::audit_topic;
+use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::shard::Shard;
 use crate::shard::settings;
 
@@ -49,6 +50,15 @@ fn set_key(target: &ConfigTarget, operation: &ConfigOperation) -> Option<&'stati
 
 /// Changes configs; one result for each request. What was changed counts on every shard.
 pub(crate) async fn alter(
+    shard: &Rc<Shard>,
+    requests: Vec<AlterConfigs>,
+    mode: Mode,
+) -> Vec<Result<(), Refusal>> {
+    let requests = requests.into_iter().map(audit_topic::check_change);
+    carry_out(requests, async |requests| alter_any(shard, requests, mode).await).await
+}
+
+async fn alter_any(
     shard: &Rc<Shard>,
     requests: Vec<AlterConfigs>,
     mode: Mode,

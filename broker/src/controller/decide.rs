@@ -122,3 +122,20 @@ pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), Refusal> 
     }
     Ok(())
 }
+
+/// Carries out what nothing stands against; one result for each item, in the order of the items.
+pub(crate) async fn carry_out<Q, T>(
+    items: impl Iterator<Item = Result<Q, Refusal>>,
+    run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, Refusal>>,
+) -> Vec<Result<T, Refusal>> {
+    let mut wanted = Vec::new();
+    let verdicts: Vec<Result<(), Refusal>> =
+        items.map(|item| item.map(|item| wanted.push(item))).collect();
+    let results = if wanted.is_empty() { Vec::new() } else { run(wanted).await };
+    let mut results = results.into_iter();
+    let missing = || Err(unexpected());
+    let one = |verdict: Result<(), Refusal>| {
+        verdict.and_then(|()| results.next().unwrap_or_else(missing))
+    };
+    verdicts.into_iter().map(one).collect()
+}

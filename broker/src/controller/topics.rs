@@ -11,13 +11,22 @@ use protocol::metadata::control::{
 use protocol::metadata::topic_name;
 use protocol::{ErrorCode, TopicId};
 
-use crate::controller::configs;
-use crate::controller::decide::{decide, unexpected};
+use crate::controller::decide::{carry_out, decide, unexpected};
+use crate::controller::{audit_topic, configs};
 use crate::shard::Shard;
 use crate::shard::settings;
 
 /// Creates topics; one result for each request. What was created is there on every shard.
 pub(crate) async fn create(
+    shard: &Rc<Shard>,
+    requests: Vec<NewTopic>,
+    mode: Mode,
+) -> Vec<Result<CreatedTopic, Refusal>> {
+    let requests = requests.into_iter().map(audit_topic::check_creation);
+    carry_out(requests, async |requests| create_any(shard, requests, mode).await).await
+}
+
+async fn create_any(
     shard: &Rc<Shard>,
     requests: Vec<NewTopic>,
     mode: Mode,
@@ -70,6 +79,8 @@ pub(crate) async fn create_missing(shard: &Rc<Shard>, names: &BTreeSet<&str>) ->
     let missing: Vec<String> = {
         let image = shard.view.image();
         let missing = names.iter().filter(|name| image.topic_id(name).is_none());
+        // Its readers are told that it is not there yet.
+        let missing = missing.filter(|name| **name != topic_name::AUDIT);
         let missing = missing.map(|name| (*name).to_owned()).collect();
         if !creates_on_use(shard, &image) {
             return Failed::new();
@@ -109,5 +120,47 @@ pub(crate) fn missing_code(name: &str, failed: &Failed) -> ErrorCode {
         Some(code) => *code,
         None if topic_name::check(name).is_err() => ErrorCode::InvalidTopicException,
         None => ErrorCode::UnknownTopicOrPartition,
+    }
+}
+
+/// How an internal topic is made when it is first needed.
+pub(crate) struct InternalTopic<'a> {
+    pub(crate) partitions: i32,
+    /// Fewer if there are fewer brokers.
+    pub(crate) replicas: i16,
+    pub(crate) configs: &'a [(&'a str, String)],
+}
+
+/// Creates an internal topic if it does not exist yet.
+///
+/// # Errors
+/// It cannot be created now.
+pub(crate) async fn create_internal(
+    shard: &Rc<Shard>,
+    name: &str,
+    topic: InternalTopic<'_>,
+) -> Result<TopicId, ErrorCode> {
+    if let Some(id) = shard.view.image().topic_id(name) {
+        return Ok(id);
+    }
+    let brokers = i16::try_from(shard.view.image().brokers().count()).unwrap_or(i16::MAX);
+    let configs = topic.configs.iter();
+    let new = NewTopic {
+        name: name.to_owned(),
+        partitions: topic.partitions,
+        replication_factor: topic.replicas.min(brokers).max(1),
+        configs: configs.map(|(key, value)| ((*key).to_owned(), Some(value.clone()))).collect(),
+        ..NewTopic::default()
+    };
+    match create_any(shard, vec![new], Mode::Apply).await.pop() {
+        Some(Ok(topic)) => Ok(topic.id),
+        // Another request was faster, or it cannot be made now; either way the client comes again.
+        Some(Err(refusal)) => {
+            if refusal.code != ErrorCode::TopicAlreadyExists {
+                tracing::error!(topic = name, %refusal, "internal topic cannot be created");
+            }
+            Err(ErrorCode::CoordinatorNotAvailable)
+        }
+        None => Err(ErrorCode::CoordinatorNotAvailable),
     }
 }

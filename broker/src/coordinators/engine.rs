@@ -23,11 +23,9 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::metadata::control::{Mode, NewTopic};
-use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition, mutation};
+use protocol::{ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
 use runtime::{Nanos, ShardId, TaskClass};
 
-use crate::controller::topics;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use loader::Found;
@@ -362,45 +360,4 @@ where
         }
     }
     Ok(all)
-}
-
-/// How an internal topic is made when it is first needed.
-pub(crate) struct InternalTopic<'a> {
-    pub(crate) partitions: i32,
-    /// Fewer if there are fewer brokers.
-    pub(crate) replicas: i16,
-    pub(crate) configs: &'a [(&'a str, String)],
-}
-
-/// Creates the machine's topic if it does not exist yet.
-///
-/// # Errors
-/// It cannot be created now.
-pub(crate) async fn create_topic<M: Machine>(
-    shard: &Rc<Shard>,
-    topic: InternalTopic<'_>,
-) -> Result<TopicId, ErrorCode> {
-    if let Some(id) = shard.view.image().topic_id(M::TOPIC) {
-        return Ok(id);
-    }
-    let brokers = i16::try_from(shard.view.image().brokers().count()).unwrap_or(i16::MAX);
-    let configs = topic.configs.iter();
-    let new = NewTopic {
-        name: M::TOPIC.to_owned(),
-        partitions: topic.partitions,
-        replication_factor: topic.replicas.min(brokers).max(1),
-        configs: configs.map(|(key, value)| ((*key).to_owned(), Some(value.clone()))).collect(),
-        ..NewTopic::default()
-    };
-    match topics::create(shard, vec![new], Mode::Apply).await.pop() {
-        Some(Ok(topic)) => Ok(topic.id),
-        // Another request was faster, or it cannot be made now; either way the client comes again.
-        Some(Err(refusal)) => {
-            if refusal.code != ErrorCode::TopicAlreadyExists {
-                tracing::error!(topic = M::TOPIC, %refusal, "internal topic cannot be created");
-            }
-            Err(ErrorCode::CoordinatorNotAvailable)
-        }
-        None => Err(ErrorCode::CoordinatorNotAvailable),
-    }
 }

@@ -14,7 +14,8 @@ use runtime::sync::OneReceiver;
 use storage::TransactionEnd;
 
 use crate::config::BrokerConfig;
-use crate::coordinators::engine::{self, Homes, InternalTopic, Now};
+use crate::controller::topics::{self, InternalTopic};
+use crate::coordinators::engine::{self, Homes, Now};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use home::{Group, GroupsOf, Home};
@@ -134,11 +135,8 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
         ("segment.bytes", settings.topic_segment_bytes.to_string()),
     ];
     let (partitions, replicas) = (settings.topic_partitions, settings.topic_replicas);
-    engine::create_topic::<GroupsOf>(
-        shard,
-        InternalTopic { partitions, replicas, configs: &configs },
-    )
-    .await
+    topics::create_internal(shard, TOPIC, InternalTopic { partitions, replicas, configs: &configs })
+        .await
 }
 
 /// Finds a group, or makes one that nobody has heard of if there is room.

@@ -20,8 +20,9 @@ use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{ShardId, TaskClass};
 
 use crate::config::BrokerConfig;
+use crate::controller::topics::{self, InternalTopic};
 use crate::coordinators::engine::timers::Timers;
-use crate::coordinators::engine::{self, Homes, InternalTopic};
+use crate::coordinators::engine::{self, Homes};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use partition::SharePartition;
@@ -293,9 +294,6 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
         ("segment.bytes", settings.topic_segment_bytes.to_string()),
     ];
     let (partitions, replicas) = (settings.topic_partitions, settings.topic_replicas);
-    engine::create_topic::<StatesOf>(
-        shard,
-        InternalTopic { partitions, replicas, configs: &configs },
-    )
-    .await
+    topics::create_internal(shard, TOPIC, InternalTopic { partitions, replicas, configs: &configs })
+        .await
 }

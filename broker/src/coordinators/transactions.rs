@@ -16,16 +16,19 @@ use std::rc::Rc;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use crate::config::BrokerConfig;
-use crate::coordinators::engine::{self, Homes, InternalTopic};
+use crate::controller::topics::{self, InternalTopic};
+use crate::coordinators::engine::{self, Homes};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use home::TransactionsOf;
+use open::OpenTransactions;
 use settings::Settings;
 
 mod ask;
 mod home;
 mod join;
 mod markers;
+mod open;
 pub(crate) mod settings;
 mod transaction;
 
@@ -41,12 +44,17 @@ pub(crate) const TOPIC: &str = "__transaction_state";
 pub(crate) struct Transactions {
     pub(crate) settings: Rc<Settings>,
     homes: Homes<TransactionsOf>,
+    open: OpenTransactions,
 }
 
 impl Transactions {
     /// None yet.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
-        Self { settings: Rc::new(Settings::new(config)), homes: Homes::default() }
+        Self {
+            settings: Rc::new(Settings::new(config)),
+            homes: Homes::default(),
+            open: OpenTransactions::default(),
+        }
     }
 
     /// A partition of [`TOPIC`] is led here from now on: its ids are loaded and served.
@@ -62,6 +70,11 @@ impl Transactions {
     /// The broker stops: clients that wait are sent away.
     pub(crate) fn stop(&self) {
         self.homes.stop();
+    }
+
+    /// How many transactions are open here.
+    pub(crate) fn open(&self) -> usize {
+        self.open.len()
     }
 
     /// How many transactional ids are known here.
@@ -90,9 +103,6 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
         ("unclean.leader.election.enable", "false".to_owned()),
     ];
     let (partitions, replicas) = (settings.topic_partitions, settings.topic_replicas);
-    engine::create_topic::<TransactionsOf>(
-        shard,
-        InternalTopic { partitions, replicas, configs: &configs },
-    )
-    .await
+    topics::create_internal(shard, TOPIC, InternalTopic { partitions, replicas, configs: &configs })
+        .await
 }

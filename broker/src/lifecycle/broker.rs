@@ -32,6 +32,7 @@ use crate::partitions::replicate::Followers;
 use crate::partitions::replicate::isr::Keeper;
 use crate::partitions::scrub;
 use crate::server::admin;
+use crate::server::audit;
 use crate::server::connection;
 use crate::server::connection::census::Census;
 use crate::server::connection::registry::Registry;
@@ -300,6 +301,7 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
         }
     }
     let failure = until_over(&shard).await;
+    audit::topic::drain(&shard).await;
     // All shards serve on until others have taken over what any of them leads.
     if speaks {
         if let Some(link) = shard.link() {
@@ -455,6 +457,7 @@ impl Shard {
             self.world.spawn(TaskClass::Background, scrub::run(Rc::clone(&self), interval));
         }
         self.world.spawn(TaskClass::Serve, scrub::report(Rc::clone(&self)));
+        self.world.spawn(TaskClass::Serve, audit::topic::write_all(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, Keeper::run(Rc::clone(&self)));
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{ErrorCode, TopicPartition};
+use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::sync::OneReceiver;
 use runtime::{Nanos, ShardId};
 use storage::Ticket;
@@ -17,6 +17,8 @@ use crate::shard::metrics::{Count, Stage};
 
 /// How long other replicas are waited for, whatever a client asks.
 const COMMIT_MAX: Duration = Duration::from_secs(60);
+/// And for a batch of the broker's own.
+const OWN_COMMIT_MS_MAX: i32 = 5_000;
 
 /// What became of one partition's records.
 pub(crate) type Outcome = Result<Landed, Refusal>;
@@ -273,5 +275,32 @@ impl Appending {
     /// The outcomes by slot; final once settled.
     pub(crate) fn outcomes(&self) -> &[Outcome] {
         &self.outcomes
+    }
+}
+
+/// Appends a batch of the broker's own, whoever leads the partition; every in-sync replica has it when this returns.
+///
+/// # Errors
+/// What a producer would be told.
+pub(crate) async fn append_own(
+    shard: &Rc<Shard>,
+    partition: TopicPartition,
+    leader: Option<BrokerId>,
+    batch: Bytes,
+) -> Result<(), ErrorCode> {
+    let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
+    if leader != shard.node.broker_id {
+        return shard.peers.produce(shard, leader, partition, batch).await;
+    }
+    shard.room().await;
+    let mut appending = Appending::new(Acks::InSync, Author::Broker);
+    appending.wait_at_most(OWN_COMMIT_MS_MAX);
+    appending.append(shard, partition, &batch, &batch);
+    appending.dispatch(shard);
+    appending.settle(shard).await;
+    match appending.outcomes().first() {
+        Some(Ok(_landed)) => Ok(()),
+        Some(Err(refusal)) => Err(refusal.code),
+        None => Err(ErrorCode::UnknownServerError),
     }
 }

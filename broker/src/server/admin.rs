@@ -216,6 +216,11 @@ fn gauges(shard: &Shard) -> Gauges {
         ),
         ("corelog_transactional_ids", "Transactional ids known.", shard.transactions.len() as f64),
         (
+            "corelog_transactions_open",
+            "Transactions that are open.",
+            shard.transactions.open() as f64,
+        ),
+        (
             "corelog_known_producers",
             "Idempotent producers that partitions remember.",
             count(store.producers),

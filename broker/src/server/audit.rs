@@ -1,21 +1,25 @@
-//! The audit log: who was refused what, and who changed what. Lines of the target `audit` in the broker's log, where
-//! `authorization` is set.
+//! The audit log: who logged in or failed to and, where `authorization` is set, who was refused what and who changed what.
+//! Lines of the target `audit` in the broker's log, and records of a [`topic`] if that is wanted.
 //!
-//! What may be dropped is said: of refusals, and of changes that came to nothing, a shard writes so many a second and counts the
+//! What may be dropped is said: of failed logins, refusals and changes that came to nothing, a shard writes so many a second and counts the
 //! others, which the next line and the metric `corelog_audit_dropped_total` tell; of what was changed nothing is left out.
 //! Values of settings, passwords and keys have no way into it: it is given names and codes only.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use protocol::ErrorCode;
 use protocol::metadata::acl::{Operation, ResourceType};
 use runtime::Nanos;
+use serde_json::json;
 
 use crate::server::caller::Caller;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
+
+pub(crate) mod topic;
 
 /// Refusals, and changes that came to nothing, that a shard writes down in a second.
 const REFUSALS_PER_SECOND: u32 = 20;
@@ -24,16 +28,25 @@ const NAMES_MAX: usize = 20;
 /// Bytes of a name: strangers choose them.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What a shard has written in this second.
-#[derive(Debug, Default)]
+/// What a shard has written in this second, and what it still has to.
+#[derive(Default)]
 pub(crate) struct Audit {
+    refusals: Budget,
+    /// Apart, so that strangers do not drown what users are refused.
+    failed_logins: Budget,
+    queue: topic::Queue,
+}
+
+/// So many events a second.
+#[derive(Default)]
+struct Budget {
     second: Cell<Option<Nanos>>,
     written: Cell<u32>,
     /// Since the last line.
     dropped: Cell<u64>,
 }
 
-impl Audit {
+impl Budget {
     /// Whether one more of them is written, and how many were not since the last one.
     fn admit(&self, now: Nanos) -> Option<u64> {
         let began = self.second.get().filter(|began| now.since(*began) < Duration::from_secs(1));
@@ -50,6 +63,31 @@ impl Audit {
     }
 }
 
+/// Somebody has proven who he is, by a mechanism of SASL or by `SSL`.
+pub(crate) fn logged_in(shard: &Shard, peer: SocketAddr, user: &str, mechanism: &str) {
+    let user = brief(user);
+    tracing::info!(target: "audit", %peer, user, mechanism, "logged in");
+    topic::note(
+        shard,
+        "login",
+        || json!({ "principal": format!("User:{user}"), "host": peer.ip(), "mechanism": mechanism }),
+    );
+}
+
+/// Somebody could not prove to be `user`, which is empty if he did not get as far as a name.
+pub(crate) fn login_failed(shard: &Shard, peer: SocketAddr, user: &str, reason: &str) {
+    let Some(dropped) = shard.audit.failed_logins.admit(shard.world.now()) else {
+        return shard.metrics.add(Count::AuditDropped, 1);
+    };
+    let (user, reason) = (brief(user), brief(reason));
+    tracing::warn!(target: "audit", %peer, user, reason, dropped, "a login has failed");
+    topic::note(
+        shard,
+        "login-failed",
+        || json!({ "user": user, "host": peer.ip(), "reason": reason, "dropped": dropped }),
+    );
+}
+
 /// Somebody tried what he may not do.
 pub(crate) fn refused(
     shard: &Shard,
@@ -58,10 +96,16 @@ pub(crate) fn refused(
     (resource, name): (ResourceType, &str),
 ) {
     shard.metrics.add(Count::Unauthorized, 1);
-    match shard.audit.admit(shard.world.now()) {
+    match shard.audit.refusals.admit(shard.world.now()) {
         Some(dropped) => {
             let name = brief(name);
             tracing::info!(target: "audit", principal, host, %operation, %resource, name, dropped, "refused");
+            topic::note(shard, "refused", || {
+                json!({
+                    "principal": principal, "host": host, "operation": operation.to_string(),
+                    "resource": resource.to_string(), "name": name, "dropped": dropped,
+                })
+            });
         }
         None => shard.metrics.add(Count::AuditDropped, 1),
     }
@@ -79,13 +123,19 @@ pub(crate) fn changed<'a>(
     }
     let (principal, host) = (&caller.principal, caller.peer.ip());
     let Told { done, failed } = tell(outcomes);
+    let fields = |names: &str, dropped: u64| {
+        let principal = principal.to_string();
+        json!({ "principal": principal, "host": host, "api": what, "names": names, "dropped": dropped })
+    };
     for told in done {
         tracing::info!(target: "audit", %principal, %host, what, told, "changed");
+        topic::note(shard, "changed", || fields(&told, 0));
     }
     let Some(told) = failed else { return };
-    match shard.audit.admit(shard.world.now()) {
+    match shard.audit.refusals.admit(shard.world.now()) {
         Some(dropped) => {
             tracing::info!(target: "audit", %principal, %host, what, told, dropped, "failed");
+            topic::note(shard, "change-failed", || fields(&told, dropped));
         }
         None => shard.metrics.add(Count::AuditDropped, 1),
     }
@@ -133,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_refusals_is_counted_and_not_written() {
-        let audit = Audit::default();
+        let audit = Budget::default();
         let at = |millis| Nanos::ZERO + Duration::from_millis(millis);
         let written = (0..1_000).filter(|_| audit.admit(at(5)).is_some()).count();
         assert_eq!(written, REFUSALS_PER_SECOND as usize);

@@ -24,6 +24,7 @@ use security::{plain, token};
 
 use crate::config::Mechanism;
 use crate::partitions::answer::Answer;
+use crate::server::audit;
 use crate::server::caller::{Caller, Principal};
 use crate::server::connection::{Connection, Handled};
 use crate::server::pending::Pending;
@@ -256,7 +257,7 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
             };
             let reply = message.reply(&body, false)?;
             shard.metrics.add(Count::LoggedIn, 1);
-            tracing::info!(target: "audit", %peer, user = held.user, mechanism = held.mechanism.name(), "logged in");
+            audit::logged_in(shard, peer, &held.user, held.mechanism.name());
             let lasts = lifetime.unwrap_or(Duration::MAX);
             login.until.set(Some(shard.world.now() + lasts));
             let principal = Principal::user(&held.user);
@@ -266,7 +267,7 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
             Ok(reply)
         }
         Outcome::Failed(user, reason) => {
-            tracing::warn!(target: "audit", %peer, user, reason, "a login has failed");
+            audit::login_failed(shard, peer, &user, &reason);
             pay_for_failure(shard, peer.ip(), &user).await;
             let reason = "Authentication failed: Invalid username or password";
             message.refuse(ErrorCode::SaslAuthenticationFailed, reason)
@@ -280,7 +281,7 @@ pub(crate) async fn visitor(shard: &Rc<Shard>, peer: SocketAddr, plain: &[u8]) -
         Outcome::Done(held, _) => Some(held.user),
         Outcome::GoesOn(_) => None,
         Outcome::Failed(user, reason) => {
-            tracing::warn!(target: "audit", %peer, user, reason, "a login has failed");
+            audit::login_failed(shard, peer, &user, &reason);
             pay_for_failure(shard, peer.ip(), &user).await;
             None
         }

@@ -15,7 +15,6 @@ use runtime::Map;
 
 use crate::config::Authorization;
 use crate::controller::configs::resource;
-use crate::controller::decide::unexpected;
 use crate::controller::topics::{self, Failed, create_missing};
 use crate::server::audit;
 use crate::server::caller::Caller;
@@ -309,23 +308,17 @@ pub(crate) async fn create_allowed(
             may
         });
     }
+    names.retain(|name| shard.view.image().topic_id(name).is_none());
     failed.extend(create_missing(shard, &names).await);
+    if let Some(Checked { caller, .. }) = &rights.0 {
+        let image = shard.view.image();
+        names.retain(|name| image.topic_id(name).is_some() && !failed.contains_key(*name));
+        audit::changed(
+            shard,
+            caller,
+            "Metadata",
+            names.iter().map(|name| (*name, ErrorCode::None)),
+        );
+    }
     failed
-}
-
-/// Carries out what nothing stands against; one result for each item, in the order of the items.
-pub(crate) async fn carry_out<Q, T>(
-    items: impl Iterator<Item = Result<Q, Refusal>>,
-    run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, Refusal>>,
-) -> Vec<Result<T, Refusal>> {
-    let mut wanted = Vec::new();
-    let verdicts: Vec<Result<(), Refusal>> =
-        items.map(|item| item.map(|item| wanted.push(item))).collect();
-    let results = if wanted.is_empty() { Vec::new() } else { run(wanted).await };
-    let mut results = results.into_iter();
-    let missing = || Err(unexpected());
-    let one = |verdict: Result<(), Refusal>| {
-        verdict.and_then(|()| results.next().unwrap_or_else(missing))
-    };
-    verdicts.into_iter().map(one).collect()
 }

@@ -71,7 +71,9 @@ counters! {
     Unauthorized "corelog_unauthorized_total"
         "Times somebody was refused what he has no right to.";
     AuditDropped "corelog_audit_dropped_total"
-        "Refusals and failed changes that were too many to be written to the audit log.";
+        "Refusals, failed logins and failed changes that were too many to be written to the audit log.";
+    AuditLost "corelog_audit_lost_total"
+        "Events that are missing in the audit topic because it could not be written for too long.";
     HeldBack "corelog_held_back_total"
         "Times a connection was not read for a while because its client was over a quota.";
     IdleClosed "corelog_connections_idle_closed_total"
@@ -114,6 +116,8 @@ counters! {
         "Transactions that their producers committed.";
     TransactionsAborted "corelog_transactions_aborted_total"
         "Transactions that their producers aborted.";
+    TransactionsThrottled "corelog_transactions_throttled_total"
+        "Times a transaction could not begin because too many were open.";
     TransactionsTimedOut "corelog_transactions_timed_out_total"
         "Transactions aborted because they took too long.";
     ShareRecords "corelog_share_records_total"

@@ -4,8 +4,11 @@
 pub const LENGTH_MAX: usize = 249;
 
 /// Topics that belong to the broker and not to its users; clients are told so.
-pub const INTERNAL: [&str; 3] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub const INTERNAL: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", AUDIT];
+
+/// The audit log, where brokers are told to keep it as a topic. Kafka has none.
+pub const AUDIT: &str = "__corelog_audit";
 
 /// The name Kafka reserves for its own metadata log; no topic may have it.
 pub const RESERVED: &str = "__cluster_metadata";

@@ -12,13 +12,20 @@ use protocol::kafka::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use protocol::kafka::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use protocol::kafka::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
 use protocol::kafka::incremental_alter_configs::{self, IncrementalAlterConfigsRequest};
+use protocol::metadata::topic_name::AUDIT;
+use serde_json::Value;
+use tests::cluster::Cluster;
 use tests::place;
+use tests::wire::Wire;
 
 use super::ask::code;
 use super::{ADMIN, STRANGER, TOPIC, connect, start};
-use crate::fixture::is_foreign;
-use crate::wire::Client;
+use crate::fixture::{end_cluster, is_foreign, now_ms, start_cluster};
+use crate::wire::{Client, batch};
 
 /// What changes something, for whoever has the right to.
 const CHANGES: [Api; 18] = [
@@ -111,6 +118,10 @@ fn s29_whatever_is_changed_or_refused_is_in_the_audit_log() {
     for api in CHANGES {
         change(&mut admin, api);
     }
+    // Nobody takes the place of the audit topic before it is wanted.
+    for name in [AUDIT, "__corelog.audit"] {
+        assert_eq!(admin.create(name, 1, &[]), ErrorCode::InvalidTopicException);
+    }
     // By the native protocol, too.
     let native = server.plan.host.at(server.plan.native).to_string();
     let create = ["topic", "create", "by-native", "--protocol", "native", "--bootstrap", &native];
@@ -149,4 +160,58 @@ fn s29_whatever_is_changed_or_refused_is_in_the_audit_log() {
     panic!(
         "{missing:?} are missing; {written} lines of the stranger were written and {dropped} dropped"
     );
+}
+
+/// Waits until the audit topic says that a broker has made a topic.
+fn await_made(cluster: &Cluster, broker: i32, topic: &str) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let read = cluster.corelog(&["consume", AUDIT, "--exit"]).unwrap_or_default();
+        let mut events = read.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        if let Some(event) = events.find(|event| event["names"] == topic) {
+            let told = ["event", "api", "principal"].map(|key| event[key].as_str().unwrap());
+            assert_eq!(told, ["changed", "CreateTopics", "User:ANONYMOUS"]);
+            return assert_eq!(event["broker"], broker);
+        }
+        assert!(Instant::now() < deadline, "{topic} is missing in:\n{read}");
+    }
+}
+
+#[test]
+fn s29_all_brokers_append_to_the_audit_topic_and_nobody_else_changes_it() {
+    let config =
+        "authorization = \"acl\"\nsuper-users = [\"User:ANONYMOUS\"]\naudit-topic = true\n";
+    let Some(mut cluster) = start_cluster("audit-topic", 2, config) else { return };
+    let ports = [0, 1].map(|at| cluster.brokers[at].plan.kafka);
+    let mut clients = ports.map(Client::connect);
+    for (id, client) in (1..).zip(&mut clients) {
+        assert_eq!(client.create(&format!("by-{id}"), 1, &[]), ErrorCode::None);
+        await_made(&cluster, id, &format!("by-{id}"));
+    }
+    // While its only replica is away nobody waits, and nothing is lost.
+    cluster.prefer(Duration::from_secs(30), |_| vec![2]).unwrap();
+    cluster.brokers[1].kill().unwrap();
+    assert_eq!(clients[0].create("meanwhile", 1, &[]), ErrorCode::None);
+    cluster.brokers[1].start().unwrap();
+    await_made(&cluster, 1, "meanwhile");
+
+    // Not even a super user.
+    let forged = Wire::connect(ports[1]).unwrap().produce(AUDIT, 0, &batch(&[now_ms()]));
+    assert_eq!(forged.unwrap().0, 17);
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
+    let topics = vec![DeleteRecordsTopic { name: AUDIT, partitions }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 5_000 };
+    let answer = Client::connect(ports[1]).ask(Api::DeleteRecords, 2, &request);
+    let cut = answer.read::<DeleteRecordsResponse<'_>>().topics[0].partitions[0].error_code;
+    assert_eq!(cut, ErrorCode::InvalidTopicException);
+    let deleted = cluster.corelog(&["topic", "delete", AUDIT]).unwrap_err().to_string();
+    assert!(deleted.contains("is internal"), "{deleted}");
+    let alter = |setting| cluster.corelog(&["topic", "alter", AUDIT, "--set", setting]);
+    for setting in ["retention.ms=1", "retention.bytes=1", "cleanup.policy=compact"] {
+        let refused = alter(setting).unwrap_err().to_string();
+        assert!(refused.contains("only retention.ms"), "{refused}");
+    }
+    alter("retention.ms=86400000").unwrap();
+    await_made(&cluster, 1, "by-1");
+    end_cluster(cluster);
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use tests::place;
 use tests::seeded::Seeded;
@@ -34,7 +35,7 @@ fn s24_rights_belong_to_who_has_logged_in() {
     let users = ["admin", "alice", "bob"];
     let users = users.map(|name| format!("[users.{name}]\npassword-file = \"password\"\n"));
     let config = format!(
-        "authorization = \"acl\"\nsuper-users = [\"User:admin\"]\n{}\n[[listeners]]\n\
+        "authorization = \"acl\"\nsuper-users = [\"User:admin\"]\naudit-topic = true\n{}\n[[listeners]]\n\
          name = \"LOGINS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n",
         users.concat()
     );
@@ -66,5 +67,26 @@ fn s24_rights_belong_to_who_has_logged_in() {
         assert!(log.contains(told), "{told} is missing in:\n{log}");
     }
     assert!(!log.contains("a secret that nobody"), "{log}");
+    by("mallory", &["topic", "list"]).expect_err("there is no such user");
+    by("alice", &["consume", "__corelog_audit", "--exit"]).expect_err("no rule lets her");
+    let events = [
+        ("login", "alice"),
+        ("login-failed", "mallory"),
+        ("refused", "bob"),
+        ("changed", "CreateAcls"),
+    ];
+    let deadline = Instant::now() + Duration::from_secs(20);
+    loop {
+        let topic = by("admin", &["consume", "__corelog_audit", "--exit"]).unwrap();
+        assert!(!topic.contains("a secret that nobody"), "{topic}");
+        let is_there = |(event, about): &(&str, &str)| {
+            let event = format!("\"event\":\"{event}\"");
+            topic.lines().any(|line| line.contains(&event) && line.contains(about))
+        };
+        if events.iter().all(is_there) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{topic}");
+    }
     fixture.finish();
 }

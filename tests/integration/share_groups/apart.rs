@@ -2,17 +2,15 @@
 //! far the group has come.
 
 use std::collections::BTreeSet;
-use std::fs;
 
-use tests::cluster::{Cluster, Shape};
+use tests::cluster::Cluster;
 use tests::layout::Partition;
-use tests::place;
-use tests::seeded::Seeded;
 use tests::wire::Wire;
 
 use super::extras::letters;
 use super::offsets::progress;
 use super::*;
+use crate::fixture::{end_cluster, start_cluster};
 
 /// One copy of everything, so that each thing is where the test wants it.
 const SETTINGS: &str = "[defaults]\n\
@@ -27,19 +25,7 @@ const STATES: &str = "__share_group_state";
 
 /// A cluster of two brokers in which everything is on the first one but the topic `away`; and clients of both.
 fn two(name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
-    if is_foreign() {
-        return None;
-    }
-    let dir = place::scratch(name).unwrap();
-    let settings = dir.join("broker.toml");
-    fs::write(&settings, SETTINGS).unwrap();
-    let of_name = name.bytes().fold(0_u64, |sum, byte| sum * 31 + u64::from(byte));
-    let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ of_name);
-    let mut arguments =
-        ["--shards", "1", "--memory", "64MiB", "--config"].map(str::to_owned).to_vec();
-    arguments.push(settings.to_string_lossy().into_owned());
-    let shape = Shape { coordinators: 1, brokers: 2, arguments, ..Shape::default() };
-    let cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();
+    let cluster = start_cluster(name, 2, SETTINGS)?;
     let mut clients = [0, 1].map(|at| Client::connect(cluster.brokers[at].plan.kafka));
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(clients[0].create("t", 1, &[]), ErrorCode::None);
@@ -65,13 +51,6 @@ fn two(name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
     let order = |it: &Partition| vec![if it.topic == away { 2 } else { 1 }];
     cluster.prefer(PATIENCE, order).unwrap();
     Some((cluster, clients))
-}
-
-fn end(mut cluster: Cluster) {
-    for member in cluster.brokers.iter_mut().rev().chain(&mut cluster.coordinators) {
-        member.stop().unwrap();
-    }
-    fs::remove_dir_all(&cluster.dir).unwrap();
 }
 
 #[test]
@@ -112,7 +91,7 @@ fn a_queue_that_is_away_holds_nobody_up_and_gets_its_letters_later() {
     while progress(&mut client) != Ok((505, 0)) {
         assert!(Instant::now() < deadline, "{:?}", progress(&mut client));
     }
-    end(cluster);
+    end_cluster(cluster);
 }
 
 #[test]
@@ -137,7 +116,7 @@ fn a_state_goes_with_its_topic_though_its_keeper_was_away() {
         cluster.brokers[1].stop().unwrap();
     }
     cluster.brokers[1].start().unwrap();
-    end(cluster);
+    end_cluster(cluster);
 }
 
 /// What is handed out and not wanted comes back with one delivery more, and is given up after five.
@@ -163,5 +142,5 @@ fn members_that_take_one_record_each_get_all_of_them() {
     let take = [&take[..], &["--quiet", "--format", "%p %o\n"]].concat();
     let taken: BTreeSet<String> = (0..2 * EACH).map(|_| cluster.corelog(&take).unwrap()).collect();
     assert_eq!(taken.len(), 2 * EACH, "{taken:?}");
-    end(cluster);
+    end_cluster(cluster);
 }

@@ -26,14 +26,11 @@ use super::partition::SharePartition;
 use super::records::{Unpacked, joined};
 use super::window::{Dead, Reason, Window};
 use crate::controller::topics;
-use crate::partitions::append::Appending;
-use crate::partitions::partition::{Acks, Author};
+use crate::partitions::append::append_own;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
-/// How long the replicas of the queue may take for one batch.
-const WRITE_MS_MAX: i32 = 5_000;
 /// The first pause before a queue that cannot be written to is tried again; each is twice as long as the one before.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(5);
@@ -172,7 +169,7 @@ async fn deliver(
     loop {
         let image = shard.view.image();
         let written = match queue(shard, &image, name, share.key.partition) {
-            Ok((queue, leader)) => write(shard, queue, leader, bytes.clone()).await,
+            Ok((queue, leader)) => append_own(shard, queue, leader, bytes.clone()).await,
             Err(NoQueue::Missing) => match make_queue(shard, name).await {
                 // It is known here at once, or in a moment.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
@@ -203,29 +200,6 @@ async fn deliver(
                 return true;
             }
         }
-    }
-}
-
-async fn write(
-    shard: &Rc<Shard>,
-    queue: TopicPartition,
-    leader: Option<BrokerId>,
-    batch: Bytes,
-) -> Result<(), ErrorCode> {
-    let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
-    if leader != shard.node.broker_id {
-        return shard.peers.produce(shard, leader, queue, batch).await;
-    }
-    shard.room().await;
-    let mut appending = Appending::new(Acks::InSync, Author::Broker);
-    appending.wait_at_most(WRITE_MS_MAX);
-    appending.append(shard, queue, &batch, &batch);
-    appending.dispatch(shard);
-    appending.settle(shard).await;
-    match appending.outcomes().first() {
-        Some(Ok(_landed)) => Ok(()),
-        Some(Err(refusal)) => Err(refusal.code),
-        None => Err(ErrorCode::UnknownServerError),
     }
 }
 

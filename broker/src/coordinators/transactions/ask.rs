@@ -11,12 +11,18 @@ use super::transaction::{
 };
 use crate::coordinators::engine::{Now, at_all_homes, at_home};
 use crate::shard::Shard;
+use crate::shard::metrics::Count;
 
-/// A producer begins: whoever used the id before it is fenced.
+/// A producer begins: whoever used the id before it is fenced. `user` is whose limit its transactions count for.
 ///
 /// # Errors
 /// What Kafka answers.
-pub(crate) async fn init(shard: &Rc<Shard>, id: &str, request: Init) -> Answer {
+pub(crate) async fn init(
+    shard: &Rc<Shard>,
+    id: &str,
+    user: Option<String>,
+    request: Init,
+) -> Answer {
     let name = check_id(id)?;
     if !(1..=shard.transactions.settings.timeout_ms_max).contains(&request.timeout_ms) {
         return Err(ErrorCode::InvalidTransactionTimeout);
@@ -32,7 +38,7 @@ pub(crate) async fn init(shard: &Rc<Shard>, id: &str, request: Init) -> Answer {
         let ask = |it: &mut Transaction, now, asker, fresh, out: &mut Vec<Action>| {
             it.init(now, asker, request, fresh, out)
         };
-        answered(&there, &home, &name, ask).await
+        answered(&there, &home, &name, ask).await.inspect(|_| home.set_user(&there, &name, user))
     })
     .await
 }
@@ -72,6 +78,10 @@ pub(crate) async fn add(
         let patience = if waits { home.machine.settings.join_again } else { Duration::ZERO };
         let deadline = there.world.now() + patience;
         loop {
+            if home.lacks_room(&there, &name, joining.producer) {
+                there.metrics.add(Count::TransactionsThrottled, 1);
+                return Err(ErrorCode::ThrottlingQuotaExceeded);
+            }
             let ask = |it: &mut Transaction, now, asker, _fresh, out: &mut Vec<Action>| {
                 it.add(now, asker, joining, &places, out);
                 Ok(())

@@ -17,8 +17,9 @@ use runtime::sync::{Notify, OneReceiver, OneSender, oneshot};
 use runtime::{Map, TaskClass};
 
 use super::markers;
+use super::open::{Open, Tally};
 use super::settings::Settings;
-use super::transaction::{Action, Answer, Asker, Facts, Marks, NeedsId, Transaction};
+use super::transaction::{Action, Answer, Asker, Facts, Marks, NeedsId, Producer, Transaction};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::engine::writer::{self, Records};
 use crate::coordinators::engine::{self, Homes, Machine, Now};
@@ -51,11 +52,14 @@ struct Entry {
     timer: Timer,
     /// Those who wait until nothing is under way for it.
     settled: Option<Rc<Notify>>,
+    /// Who began with the id, if that was here and by name. Kafka's record has no place for it.
+    user: Option<Tally>,
+    open: Option<Open>,
 }
 
 impl Entry {
     fn new(transaction: Transaction) -> Self {
-        Self { transaction, timer: Timer::NONE, settled: None }
+        Self { transaction, timer: Timer::NONE, settled: None, user: None, open: None }
     }
 }
 
@@ -191,6 +195,7 @@ impl Machine for TransactionsOf {
     fn close(&self) {
         // Clients whose sender is dropped are told to look for the coordinator elsewhere.
         self.waiting.borrow_mut().clear();
+        self.ids.borrow_mut().values_mut().for_each(|entry| entry.open = None);
         self.has_ended.notify_all();
     }
 }
@@ -218,6 +223,22 @@ impl Home {
         }
     }
 
+    /// From now on the transactions of an id count as a user's, or as nobody's.
+    pub(crate) fn set_user(&self, shard: &Shard, id: &str, user: Option<String>) {
+        if let Some(entry) = self.machine.ids.borrow_mut().get_mut(id) {
+            entry.user = user.map(|user| shard.transactions.open.of(user));
+        }
+    }
+
+    /// Whether nothing but a limit keeps a producer from beginning a transaction.
+    pub(crate) fn lacks_room(&self, shard: &Shard, id: &str, producer: Producer) -> bool {
+        self.machine.ids.borrow().get(id).is_some_and(|entry| {
+            entry.open.is_none()
+                && entry.transaction.verify(producer, &[]).is_ok()
+                && !shard.transactions.open.has_room(entry.user.as_ref(), &self.machine.settings)
+        })
+    }
+
     /// Has the machine of an id do something, and carries out what follows. `None`: there is no such id.
     pub(crate) fn with<T>(
         &self,
@@ -231,6 +252,10 @@ impl Home {
             let id = ids.get_key_value(id).map(|(id, _)| Rc::clone(id))?;
             let entry = ids.get_mut(&id)?;
             let given = work(&mut entry.transaction, &mut actions);
+            let is_open = entry.transaction.is_open() && !self.is_closed();
+            if is_open != entry.open.is_some() {
+                entry.open = is_open.then(|| shard.transactions.open.open(entry.user.as_ref()));
+            }
             if entry.transaction.is_settled()
                 && let Some(settled) = entry.settled.take()
             {
@@ -327,6 +352,7 @@ impl Home {
                 return;
             }
             self.machine.ids.borrow_mut().retain(|_, entry| !entry.transaction.is_unwritten());
+            shard.transactions.open.forget_unused();
             let now = shard.world.now();
             if now.since(checked) >= settings.check_every {
                 checked = now;

@@ -137,6 +137,12 @@ impl Transaction {
         self.writing.is_none() && self.facts.state.verdict().is_none()
     }
 
+    /// Whether a transaction is open, or is about to be.
+    pub(crate) fn is_open(&self) -> bool {
+        self.facts.state == State::Ongoing
+            || self.writing.as_ref().is_some_and(|it| it.next.state == State::Ongoing)
+    }
+
     /// Goes on after a start: a verdict that stands gets its markers.
     pub(crate) fn resume(&mut self, now: Now, out: &mut Vec<Action>) {
         if self.facts.state.verdict().is_some() {

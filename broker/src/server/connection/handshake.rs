@@ -6,8 +6,9 @@ use std::rc::Rc;
 use runtime::Stream;
 use security::names;
 use security::stream::{Receiver, Sender};
-use security::tls::{self, HandshakeError};
+use security::tls::{self, HandshakeError, Identity};
 
+use crate::server::audit;
 use crate::server::caller::Principal;
 use crate::shard::Shard;
 use crate::shard::listener::Listener;
@@ -40,7 +41,25 @@ pub(crate) async fn secured(
 ) -> Result<Open, NotAdmitted> {
     let identity = listener.identity.borrow().clone();
     let Some(identity) = identity else { return Ok(plain(stream)) };
-    let accepted = tls::accept(&shard.world, stream, &identity, &shard.handshakes).await?;
+    let peer = stream.peer_addr();
+    let opened = accept(shard, stream, listener, &identity).await;
+    match &opened {
+        Ok((.., principal)) if *principal == Principal::anonymous() => {}
+        Ok((.., principal)) => audit::logged_in(shard, peer, &principal.name, "SSL"),
+        // Probes connect and go.
+        Err(NotAdmitted::Handshake(HandshakeError::Lost(_))) => {}
+        Err(reason) => audit::login_failed(shard, peer, "", &reason.to_string()),
+    }
+    opened
+}
+
+async fn accept(
+    shard: &Shard,
+    stream: Stream,
+    listener: &Listener,
+    identity: &Identity,
+) -> Result<Open, NotAdmitted> {
+    let accepted = tls::accept(&shard.world, stream, identity, &shard.handshakes).await?;
     let principal = match &accepted.certificate {
         None => Principal::anonymous(),
         Some(certificate) => {

@@ -9,9 +9,9 @@ use protocol::metadata::control::{AlterQuotas, Command, Mode, Reply};
 use protocol::metadata::quota::Amount;
 
 use super::{Broken, Request};
-use crate::controller::decide::{decide, unexpected};
+use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out};
+use crate::server::rights::Rights;
 
 /// Changes them; the answer says that they count on every shard of this broker.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {

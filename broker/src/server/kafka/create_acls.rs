@@ -8,9 +8,9 @@ use protocol::metadata::acl::{Acl, CLUSTER, Entry, Operation, Pattern, Permissio
 use protocol::metadata::control::{Command, Refusal, Reply};
 
 use super::{Broken, Request};
-use crate::controller::decide::{decide, unexpected};
+use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out, disabled};
+use crate::server::rights::{Rights, disabled};
 
 /// Adds them; the answer says that they count on every shard of this broker.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {

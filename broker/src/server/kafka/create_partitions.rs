@@ -9,9 +9,10 @@ use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::metadata::control::{AddPartitions, Mode};
 
 use super::{Broken, Request};
+use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out};
+use crate::server::rights::Rights;
 
 /// Adds them; the answer says that they are there on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {

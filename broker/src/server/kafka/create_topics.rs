@@ -10,9 +10,10 @@ use protocol::metadata::config::Described;
 use protocol::metadata::control::{CreatedTopic, Mode, NewTopic, Refusal};
 
 use super::{Broken, Request};
+use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out};
+use crate::server::rights::Rights;
 use crate::shard::settings;
 
 /// Creates them; the answer says that they are there on every shard.

@@ -10,9 +10,9 @@ use protocol::metadata::control::{Command, Refusal, Reply};
 
 use super::describe_acls::{Asked, filter};
 use super::{Broken, Request};
-use crate::controller::decide::{decide, unexpected};
+use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out, disabled};
+use crate::server::rights::{Rights, disabled};
 
 /// Removes them; the answer says that they count on no shard of this broker any more.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {

@@ -8,9 +8,10 @@ use protocol::metadata::control::DeleteTopic;
 use protocol::{ErrorCode, TopicId};
 
 use super::{Broken, Request};
+use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out, refusal};
+use crate::server::rights::{Rights, refusal};
 
 /// Deletes them; the answer says that they are gone on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {

@@ -11,8 +11,9 @@ use protocol::metadata::control::{AlterConfigs, ConfigOperation, Mode, Operation
 use super::alter_configs::told;
 use super::{Broken, Request};
 use crate::controller::configs::{alter, target};
+use crate::controller::decide::carry_out;
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out, may_configure};
+use crate::server::rights::{Rights, may_configure};
 
 /// Changes them; the answer says that they count on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {

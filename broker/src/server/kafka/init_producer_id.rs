@@ -11,6 +11,7 @@ use protocol::metadata::acl::{Operation, ResourceType};
 use super::{Broken, Request};
 use crate::coordinators::transactions::{self, Init, Producer};
 use crate::partitions::answer::Answer;
+use crate::server::caller::Principal;
 use crate::server::rights::Rights;
 
 /// Gives the producer its id and epoch.
@@ -24,7 +25,10 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         Some(id) => match known(&body) {
             Ok(known) => {
                 let command = Init { timeout_ms: body.transaction_timeout_ms, known };
-                transactions::init(&request.shard, id, command).await
+                let principal = &request.caller.principal;
+                // Those who have no name are not one user.
+                let user = (*principal != Principal::anonymous()).then(|| principal.name.clone());
+                transactions::init(&request.shard, id, user, command).await
             }
             Err(code) => Err(code),
         },

@@ -130,6 +130,19 @@ fn told(code: ErrorCode, version: i16) -> ErrorCode {
     }
 }
 
+/// Clients' own words for these codes speak of other things. Of a transaction's answers only this one has room for ours.
+pub(in crate::server) fn explained(code: ErrorCode) -> Refusal {
+    let why = match code {
+        ErrorCode::InvalidProducerEpoch => {
+            "the transaction was aborted: it was open for longer than transaction.timeout.ms, unless another producer has \
+             begun with its transactional.id"
+        }
+        ErrorCode::ThrottlingQuotaExceeded => "too many transactions are open",
+        _ => return code.into(),
+    };
+    Refusal::new(code, why)
+}
+
 /// `refused` is what is wrong with each partition, as far as that is known.
 fn append(
     request: Request,
@@ -186,7 +199,7 @@ fn append_topic(
         indexes.push(partition.index);
         let slot = appending.outcomes().len();
         if let Some(code) = wrong.or_else(|| refused.get(slot).copied().flatten()) {
-            appending.refuse(code.into());
+            appending.refuse(explained(code));
             continue;
         }
         let id = known.zip(PartitionIndex::new(partition.index));

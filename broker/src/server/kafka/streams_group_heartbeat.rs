@@ -18,12 +18,13 @@ use protocol::wire::Wire as _;
 
 use super::consumer_group_heartbeat::may_be_member;
 use super::{Broken, Request};
+use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::coordinators::groups::{
     self, AWAY, Refusal, StreamsBeat, StreamsTold, Tasks, Topology, from_ids, to_ids,
 };
 use crate::partitions::answer::Answer;
-use crate::server::rights::{Rights, carry_out};
+use crate::server::rights::Rights;
 
 /// What a member may tell of itself, its topology aside.
 const MEMBER_BYTES_MAX: usize = 16 * 1024;

@@ -28,7 +28,13 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     if !may {
         return request.answer(&refused(&body));
     }
-    request.answer(&respond(&request.shard, &body).await)
+    let response = respond(&request.shard, &body).await;
+    // Brokers ask each other by the native protocol: this is an operator.
+    let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+    request.note_codes(
+        topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name, it.error_code))),
+    );
+    request.answer(&response)
 }
 
 /// The answer to who may not write any.

@@ -15,8 +15,9 @@ use protocol::native::{ENTRIES_MAX, TABLES_MAX};
 use super::topics::{answer, mode, outcome};
 use super::{Fault, Request, brief};
 use crate::controller::configs;
+use crate::controller::decide::carry_out;
 use crate::partitions::answer::Answer;
-use crate::server::rights::{carry_out, may_configure};
+use crate::server::rights::may_configure;
 
 /// Describes each resource.
 pub(super) fn describe(request: &Request<'_>) -> Result<Answer, Fault> {

@@ -13,7 +13,7 @@ use crate::partitions::answer::Answer;
 use crate::partitions::append::Appending;
 use crate::partitions::partition::{Acks, Author};
 use crate::server::connection::Handled;
-use crate::server::kafka::produce::join_all;
+use crate::server::kafka::produce::{explained, join_all};
 use crate::server::pending::{AppendReply, Pending};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
@@ -35,8 +35,11 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     };
     let acks = Acks::from_wire(body.acks());
     let refused = acks.is_none().then_some(ErrorCode::InvalidRequiredAcks);
-    let author =
-        if body.transactional_id().is_some() { Author::Transaction } else { Author::Client };
+    let author = match body.transactional_id() {
+        Some(_) => Author::Transaction,
+        None if request.connection.is_broker.get() => Author::Broker,
+        None => Author::Client,
+    };
     let mut appending = Appending::new(acks.unwrap_or(Acks::Leader), author);
     appending.wait_at_most(body.timeout_ms());
     let mut partitions = Vec::with_capacity(body.len());
@@ -46,7 +49,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
         let may = request.rights.id(Operation::Write, &image, partition.topic);
         let refused = refused.or((!may).then_some(ErrorCode::TopicAuthorizationFailed));
         match refused.or(unjoined.get(partitions.len() - 1).copied().flatten()) {
-            Some(code) => appending.refuse(code.into()),
+            Some(code) => appending.refuse(explained(code)),
             None => appending.append(shard, partition, request.bytes, batch),
         }
     }

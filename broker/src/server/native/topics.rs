@@ -10,9 +10,10 @@ use protocol::native::topics::{
 };
 
 use super::{Fault, Request, brief};
+use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
-use crate::server::rights::{carry_out, refusal};
+use crate::server::rights::refusal;
 
 /// Creates topics; the answer says that they are there on every shard.
 pub(super) async fn create(request: &Request<'_>) -> Result<Answer, Fault> {

@@ -1,0 +1,71 @@
+//! How many transactions are open on a shard, and whose they are. Each keeps readers of committed records waiting, so there are
+//! limits (S23): one for all together, and one for each user, who cannot take the room of all others then.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::settings::Settings;
+
+/// The open transactions of one user, or of everybody.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Tally(Rc<Cell<usize>>);
+
+/// One transaction in a [`Tally`], until this is dropped.
+#[derive(Debug)]
+struct Counted(Tally);
+
+impl Tally {
+    fn count(&self) -> Counted {
+        self.0.set(self.0.get() + 1);
+        Counted(self.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        let Tally(count) = &self.0;
+        count.set(count.get() - 1);
+    }
+}
+
+/// Held for as long as a transaction is open.
+#[derive(Debug)]
+pub(super) struct Open {
+    _among_all: Counted,
+    _of_user: Option<Counted>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct OpenTransactions {
+    all: Tally,
+    users: RefCell<BTreeMap<String, Tally>>,
+}
+
+impl OpenTransactions {
+    pub(super) fn len(&self) -> usize {
+        self.all.0.get()
+    }
+
+    /// Those of a user, by name.
+    pub(super) fn of(&self, user: String) -> Tally {
+        self.users.borrow_mut().entry(user).or_default().clone()
+    }
+
+    /// Whether one more may begin.
+    pub(super) fn has_room(&self, user: Option<&Tally>, settings: &Settings) -> bool {
+        self.len() < settings.open_max
+            && user.is_none_or(|user| user.0.get() < settings.open_per_user_max)
+    }
+
+    /// Counts one, with or without room: what another coordinator has let begin is open all the same.
+    pub(super) fn open(&self, user: Option<&Tally>) -> Open {
+        Open { _among_all: self.all.count(), _of_user: user.map(Tally::count) }
+    }
+
+    /// Forgets the users who have no transactional id any more.
+    pub(super) fn forget_unused(&self) {
+        self.users.borrow_mut().retain(|_, tally| Rc::strong_count(&tally.0) > 1);
+    }
+}

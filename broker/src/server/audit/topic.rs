@@ -1,0 +1,162 @@
+//! The audit log as a topic (`audit-topic = true`): a JSON object for each event, in one partition that only brokers append to.
+//!
+//! No request waits for it. Events queue on their shard, and are written in order and at least once. While the queue is full
+//! new ones are left out and counted, and an event `lost` says how many; the broker's own log has them all the same.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::ErrorCode;
+use protocol::batch::Compression;
+use protocol::batch::builder::BatchBuilder;
+use protocol::metadata::topic_name::AUDIT;
+use runtime::sync::Notify;
+use serde_json::{Value, json};
+
+use crate::controller::audit_topic;
+use crate::partitions::append::append_own;
+use crate::partitions::scatter;
+use crate::shard::Shard;
+use crate::shard::metrics::Count;
+
+/// Bytes of events that wait on one shard: some 20,000 of them.
+const QUEUE_BYTES_MAX: usize = 4 << 20;
+/// Beyond so many only changes find room: anybody can cause other events.
+const COMMON_BYTES_MAX: usize = 3 << 20;
+/// No more events are added to a batch of so many bytes.
+const BATCH_BYTES: usize = 256 << 10;
+/// The pause before a batch is tried again.
+const AGAIN: Duration = Duration::from_millis(250);
+/// How long a broker that stops waits for the topic.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+
+/// Events that are not in the topic yet.
+#[derive(Default)]
+pub(super) struct Queue {
+    events: RefCell<VecDeque<String>>,
+    bytes: Cell<usize>,
+    /// Left out since that was last said.
+    lost: Cell<u64>,
+    changed: Notify,
+}
+
+impl Queue {
+    /// False if there is no room for it.
+    fn push(&self, event: String, bytes_max: usize) -> bool {
+        if self.bytes.get() >= bytes_max {
+            self.lost.set(self.lost.get() + 1);
+            return false;
+        }
+        self.bytes.set(self.bytes.get() + event.len());
+        self.events.borrow_mut().push_back(event);
+        self.changed.notify_all();
+        true
+    }
+
+    /// The oldest events as a batch, and how many they are.
+    fn batch(&self, now_ms: i64) -> (Bytes, usize) {
+        let mut builder = BatchBuilder::new(Compression::None);
+        for event in self.events.borrow().iter() {
+            if builder.uncompressed_bytes() >= BATCH_BYTES {
+                break;
+            }
+            builder.append(None, Some(event.as_bytes()), &[], now_ms).expect("far from full");
+        }
+        let mut bytes = Vec::new();
+        builder.build(&mut bytes).expect("a small batch that is not empty");
+        (bytes.into(), builder.record_count() as usize)
+    }
+
+    /// So many of the oldest are in the topic. Gives how many were left out, once there is room to say so.
+    fn written(&self, count: usize) -> u64 {
+        let bytes: usize = self.events.borrow_mut().drain(..count).map(|it| it.len()).sum();
+        self.bytes.set(self.bytes.get() - bytes);
+        self.changed.notify_all();
+        if self.bytes.get() < QUEUE_BYTES_MAX { self.lost.take() } else { 0 }
+    }
+
+    async fn until(&self, holds: fn(&VecDeque<String>) -> bool) {
+        while !holds(&self.events.borrow()) {
+            self.changed.notified().await;
+        }
+    }
+}
+
+/// Queues an event, if there is to be a topic. `fields` makes a JSON object.
+pub(super) fn note(shard: &Shard, event: &str, fields: impl FnOnce() -> Value) {
+    if !shard.config.authorization.as_ref().is_some_and(|it| it.audit_topic) {
+        return;
+    }
+    let mut all = fields();
+    all["event"] = event.into();
+    all["time_ms"] = shard.world.wall_ms().into();
+    all["broker"] = shard.node.broker_id.get().into();
+    let bytes_max =
+        if matches!(event, "changed" | "lost") { QUEUE_BYTES_MAX } else { COMMON_BYTES_MAX };
+    if !shard.audit.queue.push(all.to_string(), bytes_max) {
+        shard.metrics.add(Count::AuditLost, 1);
+    }
+}
+
+/// Writes what is queued, for as long as the shard lives.
+pub(crate) async fn write_all(shard: Rc<Shard>) {
+    let queue = &shard.audit.queue;
+    let mut complaint = None;
+    loop {
+        queue.until(|events| !events.is_empty()).await;
+        let (batch, count) = queue.batch(shard.world.wall_ms());
+        if let Err(code) = write(&shard, batch).await {
+            if complaint.replace(code) != Some(code) {
+                tracing::warn!(topic = AUDIT, %code, "the audit log cannot be written; retrying");
+            }
+            shard.world.sleep(AGAIN).await;
+            continue;
+        }
+        complaint = None;
+        let lost = queue.written(count);
+        if lost > 0 {
+            note(&shard, "lost", || json!({ "count": lost }));
+        }
+    }
+}
+
+async fn write(shard: &Rc<Shard>, batch: Bytes) -> Result<(), ErrorCode> {
+    audit_topic::create(shard).await?;
+    let image = shard.view.image();
+    let id = scatter::find(&image, AUDIT, 0).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let leader = image.partition(id.topic, id.index).and_then(|placed| placed.leader);
+    append_own(shard, id, leader, batch).await
+}
+
+/// The broker stops: waits a moment for what is queued.
+pub(crate) async fn drain(shard: &Shard) {
+    let queue = &shard.audit.queue;
+    if shard.world.timeout(DRAIN_MAX, queue.until(VecDeque::is_empty)).await.is_err() {
+        let events = queue.events.borrow().len();
+        tracing::warn!(topic = AUDIT, events, "events of the audit log are in this log only");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_keeps_the_oldest_events_and_counts_the_others() {
+        let queue = Queue::default();
+        let room = QUEUE_BYTES_MAX / 1_024;
+        let taken =
+            (0..room + 7).filter(|number| queue.push(format!("{number:1024}"), QUEUE_BYTES_MAX));
+        assert!(taken.eq(0..room));
+        let (batch, count) = queue.batch(0);
+        assert!((BATCH_BYTES..BATCH_BYTES + 2_048).contains(&batch.len()));
+        assert_eq!(queue.batch(0), (batch, count), "they stay until they are written");
+        assert_eq!(queue.written(count), 7);
+        assert_eq!(queue.events.borrow()[0].trim(), count.to_string());
+        assert!(queue.push("one more".to_owned(), QUEUE_BYTES_MAX));
+        assert_eq!(queue.written(1), 0);
+    }
+}
