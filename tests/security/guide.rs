@@ -8,8 +8,8 @@ use std::process::Command;
 use tests::place;
 use tests::seeded::Seeded;
 
-/// What the page's last command prints.
-const LAST: &str = "hello";
+/// What the page's last commands print.
+const LAST: &str = "bob may not write\nalice may not read\nhello\n";
 
 /// Runs them in a folder of their own; gives what went wrong, if anything did.
 pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<String>> {
@@ -17,8 +17,12 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut script = "set -euo pipefail\ntrap 'kill $(jobs -p); wait' EXIT\n".to_owned();
     script.extend(blocks);
-    for port in ["9092", "9093", "9192", "9644"] {
-        script = script.replace(port, &place::free_port(seeded)?.to_string());
+    for port in ["9092", "9093", "9094", "9095", "9192", "9292", "9644"] {
+        let free = place::free_port(seeded)?;
+        // With what stands before it: a port that was put in may have the digits of another.
+        for before in [':', ' '] {
+            script = script.replace(&format!("{before}{port}"), &format!("{before}{free}"));
+        }
     }
     let folder = dir.join("guide");
     fs::create_dir_all(&folder)?;
@@ -28,12 +32,12 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
     std::os::unix::fs::symlink(place::corelog()?.canonicalize()?, programs.join("corelog"))?;
     let path = std::env::var("PATH").unwrap_or_default();
     let output = Command::new("timeout")
-        .args(["60", "bash", "script"])
+        .args(["180", "bash", "script"])
         .current_dir(&folder)
         .env("PATH", format!("{}:{path}", programs.display()))
         .output()?;
     let said = String::from_utf8_lossy(&output.stdout);
-    if output.status.success() && said.lines().last() == Some(LAST) {
+    if output.status.success() && said.ends_with(LAST) {
         return Ok(None);
     }
     let complaints = String::from_utf8_lossy(&output.stderr);
