@@ -42,8 +42,17 @@ impl Program {
 
     /// A class with the newest Java client, and what it is told first.
     pub fn java(name: &'static str, class: &str, first: &[&str]) -> Self {
+        Self::java_with("newest/*", name, class, first)
+    }
+
+    /// A class with the last Java client that has one epoch for all transactions.
+    pub fn older_java(name: &'static str, class: &str) -> Self {
+        Self::java_with("older/*", name, class, &[])
+    }
+
+    fn java_with(jars: &str, name: &'static str, class: &str, first: &[&str]) -> Self {
         let tools = place::tools().join("java");
-        let path = [tools.join("classes"), tools.join("newest/*"), tools.join("json/*")]
+        let path = [tools.join("classes"), tools.join(jars), tools.join("json/*")]
             .map(|place| place.to_string_lossy().into_owned())
             .join(":");
         let there = tools.join("classes").join(format!("{class}.class")).is_file();

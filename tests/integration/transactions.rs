@@ -28,10 +28,14 @@ use protocol::kafka::txn_offset_commit::{
 };
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
-use crate::fixture::now_ms;
+use crate::fixture::{is_foreign, now_ms};
+use crate::share_groups::find_home;
 use crate::wire::{Client, Server};
 
 mod ends;
+mod limits;
+mod markers;
+mod random;
 mod tools;
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -54,7 +58,8 @@ pub(crate) struct Producer {
     dialect: Dialect,
     pub(crate) producer: i64,
     pub(crate) epoch: i16,
-    /// The next sequence number in partition 0 of the topic `t`.
+    /// Where it writes in the topic `t`, and the next sequence number there.
+    partition: i32,
     sequence: i32,
 }
 
@@ -78,22 +83,34 @@ fn patiently(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
     }
 }
 
+/// The topic of transactional ids comes into being with the first question.
+fn find_coordinator(client: &mut Client, id: &str) {
+    let request =
+        FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id], ..Default::default() };
+    let found = patiently(|| {
+        let answer = client.ask(Api::FindCoordinator, 4, &request);
+        answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code
+    });
+    assert_eq!(found, ErrorCode::None);
+}
+
 impl Producer {
     /// Begins with a transactional id.
     pub(crate) fn begin(server: &Server, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
-        let mut client = server.connect();
-        let request = FindCoordinatorRequest {
-            key_type: 1,
-            coordinator_keys: vec![id],
-            ..FindCoordinatorRequest::default()
+        Self::over(server.connect(), id, dialect, timeout_ms)
+    }
+
+    fn over(mut client: Client, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
+        find_coordinator(&mut client, id);
+        let mut this = Self {
+            client,
+            id: id.to_owned(),
+            dialect,
+            producer: -1,
+            epoch: -1,
+            partition: 0,
+            sequence: 0,
         };
-        let found = patiently(|| {
-            let answer = client.ask(Api::FindCoordinator, 4, &request);
-            answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code
-        });
-        assert_eq!(found, ErrorCode::None);
-        let mut this =
-            Self { client, id: id.to_owned(), dialect, producer: -1, epoch: -1, sequence: 0 };
         assert_eq!(patiently(|| this.init(timeout_ms)), ErrorCode::None);
         this
     }
@@ -122,7 +139,7 @@ impl Producer {
     }
 
     fn add(&mut self) -> ErrorCode {
-        let topics = vec![AddPartitionsToTxnTopic { name: "t", partitions: vec![0] }];
+        let topics = vec![AddPartitionsToTxnTopic { name: "t", partitions: vec![self.partition] }];
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: &self.id,
             v3_and_below_producer_id: self.producer,
@@ -151,7 +168,7 @@ impl Producer {
         batch.append(None, Some(value.as_bytes()), &[], now_ms()).unwrap();
         let mut bytes = Vec::new();
         batch.build(&mut bytes).unwrap();
-        let partition = PartitionProduceData { index: 0, records: Some(&bytes) };
+        let partition = PartitionProduceData { index: self.partition, records: Some(&bytes) };
         let topic =
             TopicProduceData { name: "t", partition_data: vec![partition], ..Default::default() };
         let request = ProduceRequest {
@@ -164,6 +181,10 @@ impl Producer {
         let answer = self.client.ask(Api::Produce, version, &request);
         let body = answer.read::<ProduceResponse<'_>>();
         let code = body.responses[0].partition_responses[0].error_code;
+        if code == ErrorCode::InvalidProducerEpoch && !is_foreign() {
+            let why = body.responses[0].partition_responses[0].error_message;
+            assert!(why.is_some_and(|why| why.contains("transaction.timeout.ms")), "{why:?}");
+        }
         self.sequence += i32::from(!code.is_error());
         code
     }
@@ -237,9 +258,14 @@ pub(crate) struct Seen {
 }
 
 pub(crate) fn read(client: &mut Client, is_committed: bool) -> Seen {
+    read_partition(client, 0, is_committed)
+}
+
+fn read_partition(client: &mut Client, partition: i32, is_committed: bool) -> Seen {
     let (mut values, mut offset, mut aborting) = (Vec::new(), 0, Vec::new());
     loop {
         let partition = FetchPartition {
+            partition,
             fetch_offset: offset,
             partition_max_bytes: 1 << 20,
             ..FetchPartition::default()
@@ -469,16 +495,7 @@ fn a_groups_offsets_count_with_the_transaction() {
     for dialect in DIALECTS {
         let mut server = server();
         let mut producer = Producer::begin(&server, "a", dialect, 60_000);
-        // The group's home comes into being with the first question.
-        let request = FindCoordinatorRequest {
-            coordinator_keys: vec!["g"],
-            ..FindCoordinatorRequest::default()
-        };
-        let found = patiently(|| {
-            let answer = producer.client.ask(Api::FindCoordinator, 4, &request);
-            answer.read::<FindCoordinatorResponse<'_>>().coordinators[0].error_code
-        });
-        assert_eq!(found, ErrorCode::None);
+        find_home(&mut producer.client, "g");
         let unstable = ErrorCode::UnstableOffsetCommit;
         assert_eq!(producer.commit_offset(5), ErrorCode::None, "{dialect:?}");
         let mut reader = server.connect();
@@ -567,21 +584,4 @@ fn the_next_transaction_begins_as_soon_as_it_may() {
         }
         assert!(began.elapsed() < backoff, "{dialect:?}: {:?}", began.elapsed());
     }
-}
-
-#[test]
-fn s18_transactional_ids_are_limited() {
-    let limits = "[limits]\ntransactional-ids-max = 10\n";
-    let server = Server::start_with(&["--shards", "1"], limits);
-    let mut producer = Producer::begin(&server, "0", Dialect::Classic, 60_000);
-    let codes = (1..20).map(|number| {
-        producer.id = number.to_string();
-        patiently(|| producer.init(60_000))
-    });
-    let codes: Vec<ErrorCode> = codes.collect();
-    assert!(codes[..9].iter().all(|code| *code == ErrorCode::None), "{codes:?}");
-    assert!(codes[9..].iter().all(|code| *code == ErrorCode::PolicyViolation), "{codes:?}");
-    // Those that are known go on.
-    producer.id = "0".to_owned();
-    assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
 }

@@ -1,7 +1,7 @@
 //! Topics are copied in transactions by real clients, exactly once, while brokers and clients are killed.
 //!
 //! Each client reads its topic as a member of a group, and writes what it has read, and how far it has read, in one
-//! transaction. Each third one it aborts. In the middle a broker and every client are killed. In the end each client reads
+//! transaction. Every other one it aborts. In the middle a broker and every client are killed. In the end each client reads
 //! every copy: what was committed is there once and in order, and nothing else is. Beside them Kafka Streams counts words.
 //! Before them Kafka Connect brings the lines of a file, and Apache Flink writes numbers, with clusters of their own.
 //!
@@ -42,7 +42,7 @@ use word_count::WordCount;
 const PARTITIONS: i32 = 3;
 /// Words for each number that is copied: Kafka Streams is quick.
 const WORDS_EACH: usize = 25;
-/// How long the clients may take in all, and what they may read for.
+/// How long the clients may take from one kill to the next, and what they may read for.
 const PATIENCE: Duration = Duration::from_secs(100);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -105,10 +105,11 @@ const STREAMS: &str = "kafka-streams";
 /// What its applications are called, each with one of its protocols.
 const APPLICATIONS: [&str; 2] = ["streams/classic", "streams/own"];
 
-/// Those that speak KIP-890, and one that does not.
+/// Those that speak KIP-890, and those that do not.
 fn clients(only: &[String]) -> Vec<Program> {
     let mut clients = vec![
         Program::java("java", "Transfer", &[]),
+        Program::older_java("java-3.9", "Transfer"),
         Program::python("confluent-kafka", "transfer.py"),
         Program::go("franz-go", "transfer"),
     ];
@@ -280,7 +281,7 @@ fn copy(
     counting: &mut [WordCount],
     options: &Options,
 ) -> io::Result<usize> {
-    let deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + PATIENCE;
     let all = options.records * PARTITIONS as usize;
     let mut killed = 0;
     loop {
@@ -312,6 +313,7 @@ fn copy(
             thread::sleep(Duration::from_millis(500));
             cluster.brokers[place].start()?;
             killed += 1;
+            deadline = Instant::now() + PATIENCE;
         }
         thread::sleep(LOOK_AGAIN);
     }

@@ -13,7 +13,7 @@ import (
 const transferPatience = 20 * time.Second
 
 // Copies a topic in transactions with franz-go, and reads what was committed. copy says "C count" after a commit and "A" after
-// each third transaction, which it aborts; it ends when there is nothing left to copy, and with an error after any that it
+// every other transaction, which it aborts; it ends when there is nothing left to copy, and with an error after any that it
 // gets: whoever runs it starts it again. read says "partition value".
 func runTransfer(arguments []string) {
 	if arguments[0] == "copy" {
@@ -42,7 +42,7 @@ func copyTopic(bootstrap, id, from, to string) {
 	admin := kadm.NewClient(session.Client())
 	for round := 1; ; {
 		poll, done := context.WithTimeout(ctx, 200*time.Millisecond)
-		fetches := session.PollRecords(poll, 20)
+		fetches := session.PollRecords(poll, 10)
 		done()
 		if fetches.NumRecords() == 0 {
 			if isCopied(ctx, admin, id, from) {
@@ -57,7 +57,7 @@ func copyTopic(bootstrap, id, from, to string) {
 			record := &kgo.Record{Topic: to, Partition: r.Partition, Value: r.Value}
 			session.Produce(ctx, record, failed.Promise())
 		})
-		wish := kgo.TransactionEndTry(failed.Err() == nil && round%3 != 0)
+		wish := kgo.TransactionEndTry(failed.Err() == nil && round%2 != 0)
 		round++
 		end, done := context.WithTimeout(ctx, transferPatience)
 		committed, err := session.End(end, wish)

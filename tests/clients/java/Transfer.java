@@ -20,7 +20,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * Copies a topic in transactions, and reads what was committed: Transfer copy BOOTSTRAP ID FROM TO, or Transfer read
  * BOOTSTRAP TOPIC.
  *
- * <p>copy says "C count" after a commit and "A" after each third transaction, which it aborts; it ends when there is nothing
+ * <p>copy says "C count" after a commit and "A" after every other transaction, which it aborts; it ends when there is nothing
  * left to copy, and with an error after any that it gets: whoever runs it starts it again. read says "partition value".
  */
 public final class Transfer {
@@ -49,7 +49,9 @@ public final class Transfer {
         settings.put("isolation.level", "read_committed");
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
-        settings.put("max.poll.records", "20");
+        settings.put("max.poll.records", "10");
+        // After an abort it goes back, and waits for the fetch that is under way.
+        settings.put("fetch.max.wait.ms", "20");
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }
 
@@ -85,7 +87,7 @@ public final class Transfer {
                     offsets.put(new TopicPartition(from, record.partition()), new OffsetAndMetadata(record.offset() + 1));
                 }
                 producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
-                if (round++ % 3 == 0) {
+                if (round++ % 2 == 0) {
                     producer.abortTransaction();
                     rewind(consumer);
                     System.out.println("A");

@@ -7,6 +7,7 @@ Both do what the Go program does, and end with standard input. NUMBER is the fir
 tests/harness/history/transactions.rs.
 """
 
+import faulthandler
 import json
 import os
 import random
@@ -28,7 +29,7 @@ TIMEOUT_MS = 10000
 # Each call is made again after this time.
 PATIENCE_S = 5
 BACKOFF_S = 0.05
-# A call that takes so much longer than it may will not return.
+# A call that has not succeeded in so long never will.
 HANGS_S = 3 * PATIENCE_S
 
 
@@ -63,6 +64,8 @@ class Transactions:
 
     def transaction(self, records, group=None, offsets=None):
         """Sends records (topic, partition, the place of the original) with the offsets of a group; whether it was committed."""
+        # Should there be no next one, the log says where it stands.
+        faulthandler.dump_traceback_later(4 * HANGS_S)
         line = {"f": "transaction", "w": self.name, "began": time.monotonic_ns(), "r": []}
         if group:
             line["group"] = group
@@ -75,7 +78,7 @@ class Transactions:
                 if random.randrange(len(records)) < 3:
                     time.sleep(random.random() * PAUSE_S)
             if group:
-                persist(self.send_offsets, line, *offsets)
+                self.send_offsets(line, *offsets)
             while self.producer.flush(PATIENCE_S) > 0:
                 pass
             line["asked"] = time.monotonic_ns()
@@ -97,7 +100,7 @@ class Transactions:
         watch.daemon = True
         watch.start()
         try:
-            self.producer.send_offsets_to_transaction(offsets, group, PATIENCE_S)
+            persist(self.producer.send_offsets_to_transaction, offsets, group, PATIENCE_S)
         finally:
             watch.cancel()
 

@@ -2,9 +2,11 @@
 
     transfer.py confluent-kafka copy BOOTSTRAP ID FROM TO
     transfer.py confluent-kafka read BOOTSTRAP TOPIC
+    transfer.py confluent-kafka hold BOOTSTRAP TOPIC TIMEOUT_MS
 
-copy says "C count" after a commit and "A" after each third transaction, which it aborts; it ends when there is nothing left to
-copy, and with an error after any that it gets: whoever runs it starts it again. read says "partition value".
+copy says "C count" after a commit and "A" after every other transaction, which it aborts; it ends when there is nothing left to
+copy, and with an error after any that it gets: whoever runs it starts it again. read says "partition value". hold writes a
+record, says "open", and commits when standard input ends.
 """
 
 import os
@@ -24,7 +26,7 @@ def consumer_of(bootstrap, group):
     return Consumer({
         "bootstrap.servers": bootstrap, "group.id": group, "isolation.level": "read_committed",
         "enable.auto.commit": False, "auto.offset.reset": "earliest", "enable.partition.eof": True,
-        "session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "fetch.wait.max.ms": 100})
+        "session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "fetch.wait.max.ms": 20})
 
 
 def records_of(messages, ended):
@@ -49,7 +51,7 @@ def copy(bootstrap, name, source, target):
     consumer.subscribe([source])
     ended, rounds = set(), 0
     while True:
-        records = records_of(consumer.consume(20, 0.2), ended)
+        records = records_of(consumer.consume(10, 0.2), ended)
         if not records:
             # A member that was killed may still hold some of them.
             if len(ended) == partitions == len(consumer.assignment()):
@@ -63,7 +65,7 @@ def copy(bootstrap, name, source, target):
             offsets[record.partition()] = record.offset() + 1
         offsets = [TopicPartition(source, index, offset) for index, offset in offsets.items()]
         producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), PATIENCE_S)
-        if rounds % 3 == 0:
+        if rounds % 2 == 0:
             producer.abort_transaction(PATIENCE_S)
             ended.clear()
             for partition in consumer.committed(consumer.assignment(), PATIENCE_S):
@@ -85,9 +87,21 @@ def read(bootstrap, topic):
             say(f"{record.partition()} {record.value().decode()}")
 
 
+def hold(bootstrap, topic, timeout_ms):
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "held", "transaction.timeout.ms": int(timeout_ms)})
+    producer.init_transactions(PATIENCE_S)
+    producer.list_topics(topic, PATIENCE_S)
+    producer.begin_transaction()
+    producer.produce(topic, b"held")
+    producer.flush(PATIENCE_S)
+    say("open")
+    sys.stdin.read()
+    producer.commit_transaction(PATIENCE_S)
+
+
 if __name__ == "__main__":
     try:
-        {"copy": copy, "read": read}[sys.argv[2]](*sys.argv[3:])
+        {"copy": copy, "read": read, "hold": hold}[sys.argv[2]](*sys.argv[3:])
     except KafkaException as error:
         say(f"E {error!r}")
         # Without a last word to the broker, as a program that falls.

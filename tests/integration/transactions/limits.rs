@@ -1,0 +1,162 @@
+//! How many transactions and transactional ids there may be, and for how long (S18, S23).
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use protocol::kafka::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
+use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use protocol::kafka::sasl_handshake::SaslHandshakeRequest;
+use tests::place;
+use tests::programs::Program;
+use tests::seeded::Seeded;
+
+use super::*;
+use crate::fixture::Fixture;
+
+#[test]
+fn s18_transactional_ids_are_limited() {
+    let limits = "[limits]\ntransactional-ids-max = 10\n";
+    let server = Server::start_with(&["--shards", "1"], limits);
+    let mut producer = Producer::begin(&server, "0", Dialect::Classic, 60_000);
+    let codes = (1..20).map(|number| {
+        producer.id = number.to_string();
+        patiently(|| producer.init(60_000))
+    });
+    let codes: Vec<ErrorCode> = codes.collect();
+    assert!(codes[..9].iter().all(|code| *code == ErrorCode::None), "{codes:?}");
+    assert!(codes[9..].iter().all(|code| *code == ErrorCode::PolicyViolation), "{codes:?}");
+    // Those that are known go on.
+    producer.id = "0".to_owned();
+    assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
+}
+
+fn log_in(port: u16, user: &str) -> Client {
+    let mut client = Client::connect(port);
+    client.ask(Api::SaslHandshake, 1, &SaslHandshakeRequest { mechanism: "PLAIN" });
+    let plain = format!("\0{user}\0secret");
+    let request = SaslAuthenticateRequest { auth_bytes: plain.as_bytes() };
+    let answer = client.ask(Api::SaslAuthenticate, 1, &request);
+    assert_eq!(answer.read::<SaslAuthenticateResponse<'_>>().error_code, ErrorCode::None);
+    client
+}
+
+#[test]
+fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
+    const TOO_MANY: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
+    if is_foreign() {
+        return;
+    }
+    let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 223);
+    for dialect in DIALECTS {
+        let port = place::free_port(&mut seeded).unwrap();
+        // One partition, so that all ids live on one shard.
+        let config = format!(
+            "[defaults]\n\"transaction.state.log.num.partitions\" = 1\n\
+             [limits]\nopen-transactions-max = 3\nopen-transactions-per-user-max = 2\n\
+             [users.alice]\npassword-file = \"password\"\n[users.bob]\npassword-file = \"password\"\n\
+             [[listeners]]\nname = \"LOGINS\"\naddress = \"127.0.0.1:{port}\"\n\
+             protocol = \"SASL_PLAINTEXT\"\nmechanisms = [\"PLAIN\"]\n"
+        );
+        let mut fixture = Fixture::prepare("s23", &config);
+        fs::write(fixture.dir.join("password"), "secret").unwrap();
+        fixture.launch();
+        fixture.topic("t", &[]);
+        let begin = |user, id| Producer::over(log_in(port, user), id, dialect, 60_000);
+        let mut alice = ["a0", "a1", "a2"].map(|id| begin("alice", id));
+        let mut bob = ["b0", "b1"].map(|id| begin("bob", id));
+        let send = |producer: &mut Producer| producer.send("x");
+        assert_eq!(alice.each_mut().map(send), [ErrorCode::None, ErrorCode::None, TOO_MANY]);
+        assert_eq!(bob.each_mut().map(send), [ErrorCode::None, TOO_MANY]);
+        assert_eq!(send(&mut alice[0]), ErrorCode::None, "one that is open goes on");
+        assert_eq!(alice[0].end(true), ErrorCode::None);
+        assert_eq!(send(&mut alice[2]), ErrorCode::None, "{dialect:?}");
+        assert_eq!(fixture.plan.metric("corelog_transactions_open").unwrap(), 3.0);
+        // Those that a start finds open count, too.
+        fixture.kill();
+        fixture.launch();
+        assert_eq!(send(&mut begin("bob", "b2")), TOO_MANY);
+        fixture.finish();
+    }
+}
+
+/// Each transactional id with its state.
+pub(super) fn states(client: &mut Client) -> Vec<String> {
+    let mut states = Vec::new();
+    let code = patiently(|| {
+        let answer = client.ask(Api::ListTransactions, 0, &ListTransactionsRequest::default());
+        let body = answer.read::<ListTransactionsResponse<'_>>();
+        let all = body.transaction_states.iter();
+        states =
+            all.map(|it| format!("{} {}", it.transactional_id, it.transaction_state)).collect();
+        body.error_code
+    });
+    assert_eq!(code, ErrorCode::None);
+    states
+}
+
+pub(super) fn await_states(client: &mut Client, wanted: &[&str]) {
+    patiently(|| match states(client) == wanted {
+        true => ErrorCode::None,
+        false => ErrorCode::ConcurrentTransactions,
+    });
+    assert_eq!(states(client), wanted);
+}
+
+#[test]
+fn ids_expire_unless_their_transaction_is_open() {
+    if is_foreign() {
+        return;
+    }
+    let settings = "[defaults]\n\"transactional.id.expiration.ms\" = 5000\n\
+                    \"transaction.remove.expired.transaction.cleanup.interval.ms\" = 500\n";
+    let mut server = Server::start_with(&[], settings);
+    assert_eq!(server.connect().create("t", 1, &[]), ErrorCode::None);
+    let mut open = Producer::begin(&server, "open", Dialect::EpochEach, 60_000);
+    assert_eq!(open.send("open"), ErrorCode::None);
+    Producer::begin(&server, "empty", Dialect::EpochEach, 60_000);
+    for (id, committed) in [("committed", true), ("aborted", false)] {
+        let mut producer = Producer::begin(&server, id, Dialect::EpochEach, 60_000);
+        assert_eq!(
+            (producer.send(id), producer.end(committed)),
+            (ErrorCode::None, ErrorCode::None)
+        );
+    }
+    await_states(&mut open.client, &["open Ongoing"]);
+    // Tombstones keep them from coming back.
+    server.kill_and_restart();
+    open.client = server.connect();
+    assert_eq!(states(&mut open.client), ["open Ongoing"]);
+    assert_eq!(open.end(true), ErrorCode::None);
+    assert_eq!(settled(&mut open.client).values, ["open", "committed"]);
+}
+
+#[test]
+fn s23_a_client_that_stands_still_holds_readers_up_for_its_timeout_only() {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let program = Program::python("confluent-kafka", "transfer.py");
+    if let Some(missing) = program.missing {
+        assert!(std::env::var_os("CI").is_none(), "{missing}");
+        return println!("not run: {missing}");
+    }
+    let server = server();
+    find_coordinator(&mut server.connect(), "held");
+    let timeout_ms = TIMEOUT.as_millis().to_string();
+    let mut command = program.command(&["hold", &server.plan.bootstrap(), "t", &timeout_ms]);
+    let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().as_deref(), Some("open"));
+    let pid = client.id().to_string();
+    let signal =
+        |name: &str| assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
+    signal("-STOP");
+    let began = Instant::now();
+    let (seen, took) = (settled(&mut server.connect()), began.elapsed());
+    signal("-CONT");
+    // Its input ends, and it tries to commit.
+    assert!(!client.wait().unwrap().success());
+    assert_eq!(seen, Seen { values: vec![], ends: (2, 2) });
+    assert!(took < TIMEOUT + Duration::from_secs(10), "{took:?}");
+    let told = lines.next().unwrap();
+    assert!(told.contains("_FENCED"), "{told}");
+}

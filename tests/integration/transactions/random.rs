@@ -1,0 +1,215 @@
+//! A coordinator, two partitions and a group beside a model, while the network holds messages back and repeats them in any order,
+//! and the broker is killed. Each transaction has one verdict everywhere, the last stable offset never falls, and nothing is
+//! appended behind its transaction's marker. `CORELOG_SEED` repeats a story.
+//!
+//! With one epoch for all transactions a late marker, offset or first delivery of a batch cannot be told from a fresh one, here
+//! as in Kafka: that is what KIP-890 is for. Stories in that dialect repeat batches and ends only.
+
+use protocol::kafka::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use tests::seeded::Seeded;
+use tests::wire::Wire;
+
+use super::*;
+
+const TRANSACTIONS: i64 = 60;
+/// A late message is one of so many newest: older ones are easy to tell.
+const RECENT: usize = 12;
+
+#[derive(Debug, Clone)]
+enum Message {
+    Batch { partition: i32, sequence: i32, value: String },
+    Offset(i64),
+    End(bool),
+    Marker { partition: i32, committed: bool },
+}
+
+struct Story {
+    server: Server,
+    seeded: Seeded,
+    producer: Producer,
+    /// The same producer on a connection that it has given up.
+    ghost: Producer,
+    /// What may still arrive, with its epoch.
+    network: Vec<(i16, Message)>,
+    sequences: [i32; 2],
+    /// The model: committed values of each partition, and the group's offset.
+    values: [Vec<String>; 2],
+    offset: i64,
+    stable: [i64; 2],
+    late_refused: usize,
+}
+
+impl Producer {
+    fn deliver(&mut self, message: &Message) -> ErrorCode {
+        match *message {
+            Message::Batch { partition, sequence, ref value } => {
+                (self.partition, self.sequence) = (partition, sequence);
+                self.produce(value)
+            }
+            Message::Offset(offset) => self.commit_offset(offset),
+            Message::End(committed) => self.end_as(self.producer, self.epoch, committed),
+            Message::Marker { partition, committed } => {
+                let topic =
+                    WritableTxnMarkerTopic { name: "t", partition_indexes: vec![partition] };
+                let markers = vec![WritableTxnMarker {
+                    producer_id: self.producer,
+                    producer_epoch: self.epoch,
+                    transaction_result: committed,
+                    topics: vec![topic],
+                    coordinator_epoch: 0,
+                    transaction_version: 2,
+                }];
+                let request = WriteTxnMarkersRequest { markers };
+                let answer = self.client.ask(Api::WriteTxnMarkers, 2, &request);
+                let body = answer.read::<WriteTxnMarkersResponse<'_>>();
+                body.markers[0].topics[0].partitions[0].error_code
+            }
+        }
+    }
+}
+
+impl Story {
+    fn new(seed: u64, dialect: Dialect) -> Self {
+        let server = Server::start(&["--shards", "2"]);
+        let mut client = server.connect();
+        assert_eq!(client.create("t", 2, &[]), ErrorCode::None);
+        find_home(&mut client, "g");
+        let producer = Producer::begin(&server, "a", dialect, 60_000);
+        Self {
+            server,
+            seeded: Seeded::new(seed),
+            ghost: Producer { client, id: producer.id.clone(), ..producer },
+            producer,
+            network: Vec::new(),
+            sequences: [0; 2],
+            values: Default::default(),
+            offset: -1,
+            stable: [0; 2],
+            late_refused: 0,
+        }
+    }
+
+    /// The producer gets a message through.
+    fn send(&mut self, message: Message) {
+        let (epoch, is_classic) = (self.producer.epoch, self.producer.dialect == Dialect::Classic);
+        if let (true, Message::Batch { partition, .. }) = (is_classic, &message) {
+            self.producer.partition = *partition;
+            assert_eq!(patiently(|| self.producer.add()), ErrorCode::None);
+        }
+        assert_eq!(patiently(|| self.producer.deliver(&message)), ErrorCode::None, "{message:?}");
+        if !(is_classic && matches!(message, Message::Offset(_))) {
+            self.network.push((epoch, message));
+        }
+    }
+
+    /// Some old messages arrive, and readers look.
+    fn haunt(&mut self) {
+        while self.seeded.chance(60) {
+            let back = self.seeded.below(self.network.len().min(RECENT) as u64) as usize;
+            let (epoch, message) = &self.network[self.network.len() - 1 - back];
+            self.ghost.epoch = *epoch;
+            self.late_refused += usize::from(self.ghost.deliver(message).is_error());
+        }
+        for (partition, at) in [(0, 0), (1, 1)] {
+            let seen = read_partition(&mut self.ghost.client, partition, true);
+            assert!(self.values[at].starts_with(&seen.values), "{seen:?} of {:?}", self.values);
+            assert!(seen.ends.0 >= self.stable[at], "{seen:?} after {:?}", self.stable);
+            self.stable[at] = seen.ends.0;
+        }
+        let (offset, code) = offset_of(&mut self.ghost.client, true);
+        assert!(code.retriable() || offset == self.offset, "{offset}, not {}", self.offset);
+    }
+
+    fn batch(&mut self, transaction: i64) -> (usize, String, Message) {
+        let at = self.seeded.below(2) as usize;
+        let sequence = self.sequences[at];
+        self.sequences[at] += 1;
+        let value = format!("{transaction}.{sequence}");
+        (at, value.clone(), Message::Batch { partition: at as i32, sequence, value })
+    }
+
+    fn transaction(&mut self, number: i64) {
+        let raises = self.producer.dialect == Dialect::EpochEach;
+        let (committed, mut values) = (self.seeded.chance(50), self.values.clone());
+        for _ in 0..=self.seeded.below(3) {
+            let (at, value, message) = self.batch(number);
+            self.send(message);
+            values[at].push(value);
+            self.haunt();
+        }
+        self.send(Message::Offset(number));
+        self.haunt();
+        if raises && !committed {
+            // It aborts because this one is held up.
+            let (.., message) = self.batch(number);
+            self.network.push((self.producer.epoch, message));
+        }
+        self.send(Message::End(committed));
+        if committed {
+            (self.values, self.offset) = (values, number);
+        }
+        if raises {
+            self.sequences = [0; 2];
+            let markers = [0, 1].map(|partition| Message::Marker { partition, committed });
+            self.network.extend(markers.map(|marker| (self.producer.epoch, marker)));
+        }
+        if number > TRANSACTIONS / 2 && self.seeded.chance(10) {
+            self.server.kill_and_restart();
+            self.ghost.client = self.server.connect();
+            // So the broker has met this connection first.
+            find_coordinator(&mut self.ghost.client, "a");
+            self.producer.client = self.server.connect();
+        }
+        self.haunt();
+    }
+
+    fn judge(mut self) {
+        // Whoever begins with the id waits until its last transaction is complete.
+        assert_eq!(patiently(|| self.producer.init(60_000)), ErrorCode::None);
+        patiently(|| offset_of(&mut self.producer.client, true).1);
+        assert_eq!(offset_of(&mut self.producer.client, true), (self.offset, ErrorCode::None));
+        assert!(self.late_refused > 0, "nothing came too late");
+        let mut wire = Wire::connect(self.server.plan.kafka).unwrap();
+        for (partition, values) in (0..).zip(&self.values) {
+            let seen = read_partition(&mut self.producer.client, partition, true);
+            assert_eq!((&seen.values, seen.ends.0), (values, seen.ends.1));
+            // The transactions that were last written to, and last marked.
+            let (mut offset, mut written, mut marked) = (0, -1, -1);
+            while offset < seen.ends.1 {
+                let (.., bytes) = wire.fetch("t", partition, offset).unwrap();
+                let batch = RawBatch::split_first(&bytes).unwrap().0.check().unwrap();
+                offset += 1;
+                if batch.is_control() {
+                    marked = written;
+                    continue;
+                }
+                let value = batch.records().next().unwrap().unwrap().value.unwrap();
+                let (number, _) = str::from_utf8(value).unwrap().split_once('.').unwrap();
+                let number: i64 = number.parse().unwrap();
+                assert!(number > marked, "{number} goes on behind its marker");
+                assert!(number == written || marked == written, "{written} has no marker");
+                written = number;
+            }
+        }
+    }
+}
+
+#[test]
+fn late_and_repeated_messages_change_no_verdict() {
+    if is_foreign() {
+        return;
+    }
+    let seeds = match std::env::var("CORELOG_SEED").ok().and_then(|it| it.parse().ok()) {
+        Some(seed) => seed..=seed,
+        None if std::env::var_os("CORELOG_LONG").is_some() => 1..=50,
+        None => 1..=2,
+    };
+    for (seed, dialect) in seeds.flat_map(|seed| DIALECTS.map(|dialect| (seed, dialect))) {
+        println!("seed {seed}, {dialect:?}");
+        let mut story = Story::new(seed, dialect);
+        (0..TRANSACTIONS).for_each(|number| story.transaction(number));
+        story.judge();
+    }
+}
