@@ -11,7 +11,9 @@ import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
@@ -22,6 +24,9 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 public final class Queue {
     public static void main(String[] arguments) throws Exception {
         Run.serve(run -> {
+            if (run.is("plain")) {
+                return List.of(() -> consume(run));
+            }
             begin(run, run.is("ordered") ? Map.of("share.ordering", "key") : Map.of());
             AtomicLong left = new AtomicLong(run.number("records"));
             return Collections.nCopies(run.number("members"), () -> work(run, left));
@@ -53,6 +58,24 @@ public final class Queue {
         KafkaShareConsumer<byte[], byte[]> consumer = new KafkaShareConsumer<>(settings, bytes, bytes);
         consumer.subscribe(List.of(run.topic(0)));
         return consumer;
+    }
+
+    /** For comparison: a consumer without a group reads the same, again and again. */
+    private static void consume(Run run) {
+        ByteArrayDeserializer bytes = new ByteArrayDeserializer();
+        TopicPartition partition = new TopicPartition(run.topic(0), 0);
+        try (KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(run.client(), bytes, bytes)) {
+            consumer.assign(List.of(partition));
+            consumer.seek(partition, 0);
+            run.ready();
+            while (!run.isOver()) {
+                run.count("records", consumer.poll(Duration.ofMillis(200)).count());
+                // Well before the end, where a fetch would wait.
+                if (consumer.position(partition) > run.number("records") / 2) {
+                    consumer.seek(partition, 0);
+                }
+            }
+        }
     }
 
     private static void work(Run run, AtomicLong left) {

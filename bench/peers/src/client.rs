@@ -4,6 +4,7 @@
 //! [`Outcome`] from its standard output. So the client's CPU and memory are its own, and every run
 //! begins with a fresh client, as it begins with a fresh topic.
 
+mod bench;
 mod consume;
 mod device;
 mod drain;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::PeersError;
 
+pub(crate) use bench::BenchJob;
 pub(crate) use logins::LoginsJob;
 pub(crate) use stalled::StalledJob;
 pub(crate) use transactions::TransactionsJob;
@@ -54,6 +56,7 @@ pub(crate) enum Job {
     Produce(ProduceJob),
     Consume(ConsumeJob),
     Latency(LatencyJob),
+    Bench(BenchJob),
     Drain(DrainJob),
     Java(JavaJob),
     Transactions(TransactionsJob),
@@ -183,6 +186,7 @@ pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
         Job::Produce(job) => produce::run(job)?,
         Job::Consume(job) => consume::run(job)?,
         Job::Latency(job) => latency::run(job)?,
+        Job::Bench(job) => bench::run(job)?,
         Job::Drain(job) => drain::run(job)?,
         Job::Java(job) => java::run(job)?,
         Job::Transactions(job) => transactions::run(job)?,

@@ -134,6 +134,21 @@ fn kafka(plan: &Plan, doors: &Doors, store: &Path) -> String {
 }
 
 impl Doors {
+    /// What the Java client needs for one of them.
+    pub(crate) fn java_settings(&self, door: Door) -> Settings {
+        let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
+        let login = format!("{module} required username=\"{USER}\" password=\"{PASSWORD}\";");
+        let settings = [
+            ("security.protocol", if door == Door::Tls { "SASL_SSL" } else { "SASL_PLAINTEXT" }),
+            ("sasl.mechanism", "SCRAM-SHA-512"),
+            ("sasl.jaas.config", &login),
+            ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384"),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.location", &self.ca.display().to_string()),
+        ];
+        settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+    }
+
     /// Where one connects.
     pub(crate) fn address(&self, door: Door) -> String {
         let port = if door == Door::Tls { self.tls } else { self.bare };

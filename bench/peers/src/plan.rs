@@ -33,6 +33,13 @@ pub(crate) enum Load {
     },
     /// Records at a steady rate, from due until acknowledged and until consumed.
     Latency(Steady),
+    /// So many records a second by `corelog bench produce`, from due until acknowledged.
+    Bench {
+        rate: u64,
+        linger_ms: u32,
+    },
+    /// At a rate, and as fast as they are taken as well.
+    Paced(Produce),
     /// The same load over many partitions, and for ours over 6 as well.
     Partitions {
         partitions: i32,
@@ -63,7 +70,7 @@ impl Load {
     /// Whether its time counts rather than its cost.
     const fn is_about_time(&self) -> bool {
         match self {
-            Self::Latency(_) | Self::Recover | Self::Failover => true,
+            Self::Latency(_) | Self::Bench { .. } | Self::Recover | Self::Failover => true,
             Self::Program(program) => program.is_about_time,
             Self::Secured(load) => matches!(load, Secured::Stalled { .. }),
             _ => false,
@@ -370,7 +377,7 @@ fn many() -> Vec<Workload> {
             "1,000 partitions at 100 MB/s",
             1_000,
             vec![
-                kafka(CPU_PER_GB, 0.20),
+                kafka(CPU_PER_GB, 0.15),
                 absolute(("cost_per_6_partitions", "own CPU/GB, this / 6 partitions"), 1.5),
                 absolute(WRITTEN, 2.2).or_better(1.3),
             ],

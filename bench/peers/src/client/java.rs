@@ -21,10 +21,12 @@ pub(crate) fn run(job: &JavaJob) -> Result<Outcome, PeersError> {
     command.arg("org.apache.kafka.tools.ProducerPerformance");
     command.args(["--topic", &job.target.topic, "--throughput", "-1", "--payload-file"]);
     command.arg(&job.lines).args(["--num-records", &job.records.to_string()]);
-    command.arg("--producer-props").arg(format!("bootstrap.servers={}", job.target.bootstrap));
-    for (name, value) in &job.settings {
-        command.arg(format!("{name}={value}"));
-    }
+    // In a file, since a password may be among them.
+    let file = job.lines.with_extension("properties");
+    let settings: Vec<_> =
+        job.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    fs::write(&file, settings.join("\n"))?;
+    command.args(["--bootstrap-server", &job.target.bootstrap, "--command-config"]).arg(file);
     let output = command.stdin(Stdio::null()).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let rate = rate(&text).filter(|_| output.status.success()).ok_or_else(|| {

@@ -15,6 +15,8 @@ use crate::PeersError;
 
 /// They arrive at a steady rate, for this long.
 const ARRIVAL: Duration = Duration::from_secs(2);
+/// They are timed for so long at most: Corelog closes them after 10 s.
+const HELD_MAX: Duration = Duration::from_secs(6);
 /// Records flow for so long before anything is timed.
 const WARM_UP: Duration = Duration::from_secs(1);
 
@@ -29,7 +31,7 @@ pub(crate) struct StalledJob {
     pub(crate) address: String,
     pub(crate) ca: PathBuf,
     pub(crate) others: usize,
-    /// How long is timed before they come, and again from the first of them on.
+    /// How long is timed before they come, and again when all are there.
     pub(crate) duration: Duration,
     pub(crate) settings: Settings,
 }
@@ -48,9 +50,9 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
             drain::take_latency(&producer, &mut outcome, "warm_up");
             thread::sleep(job.duration);
             drain::take_latency(&producer, &mut outcome, "before");
-            let began = Instant::now();
             let others = connect(job)?;
-            produce::sleep_until(began + job.duration.max(ARRIVAL));
+            drain::take_latency(&producer, &mut outcome, "arriving");
+            thread::sleep(job.duration.min(HELD_MAX));
             drain::take_latency(&producer, &mut outcome, "during");
             let held = others.iter().filter(|other| is_open(other)).count();
             outcome.set("others_held", held as f64);

@@ -34,6 +34,8 @@ pub(crate) struct Told {
     pub(crate) synced: bool,
     /// The records of a key one after the other. Only Corelog knows that.
     pub(crate) ordered: bool,
+    /// By a consumer without a group instead.
+    pub(crate) plain: bool,
 }
 
 impl Program {

@@ -22,8 +22,11 @@ fn queue(told: Told, keys: u64) -> Load {
 
 pub(super) fn workloads() -> Vec<Workload> {
     let implicit = |name, text, members| {
-        let told = Told { members, records: 4_000_000, ..Told::default() };
-        seconds(NUMBER, name, text, queue(told, 0), vec![faster(RECORDS, 2.0)])
+        let told = Told { members, records: 7_000_000, ..Told::default() };
+        let plain =
+            absolute(("rate_per_consumer", "own records/s, this / one plain consumer"), 0.0);
+        let figures = vec![faster(RECORDS, 2.0), Figure { limit: None, ..plain }];
+        seconds(NUMBER, name, text, queue(told, 0), figures)
     };
     let synced = |name, text, members| {
         let told = Told { members, records: 500_000, synced: true, ..Told::default() };
@@ -57,7 +60,7 @@ pub(super) fn workloads() -> Vec<Workload> {
             "queue-ordered",
             "16 members, 10,000 keys in order (Kafka: without order)",
             queue(
-                Told { members: 16, records: 4_000_000, ordered: true, ..Told::default() },
+                Told { members: 16, records: 7_000_000, ordered: true, ..Told::default() },
                 10_000,
             ),
             vec![

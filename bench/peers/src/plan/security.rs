@@ -11,6 +11,8 @@ const NUMBER: u8 = 18;
 #[derive(Debug, Clone)]
 pub(crate) enum Secured {
     Produce(Produce),
+    /// The same by Kafka's own tool. Its TLS records are full, where librdkafka makes one of each message.
+    Java(Produce),
     /// What a topic in the caches holds.
     Consume,
     /// Connect, shake hands, log in, go; so many at a time.
@@ -57,6 +59,17 @@ pub(super) fn workloads() -> Vec<Workload> {
             figures: vec![kafka(CPU_PER_REQUEST, 0.30)],
             ..bytes("tls-16k", "TLS, 16 KB batches", Secured::Produce(DEFAULT), 0.2)
         },
+        bytes("tls-produce-java", "TLS, 1 MB batches, Java client", Secured::Java(BULK), 0.4),
+        Workload {
+            // With one partition a request is one batch on both sides.
+            figures: vec![kafka(CPU_PER_GB, 0.30)],
+            ..bytes(
+                "tls-16k-java",
+                "TLS, 16 KB requests, Java client",
+                Secured::Java(Produce { partitions: 1, ..DEFAULT }),
+                0.2,
+            )
+        },
         seconds(
             "tls-logins",
             "new connections with TLS and SCRAM-SHA-512",
@@ -70,6 +83,7 @@ pub(super) fn workloads() -> Vec<Workload> {
             vec![
                 absolute(("p99_during_per_before", "producer p99, during / before"), 1.5),
                 beside(("during_p99_us", "producer p99 us, during")),
+                beside(("arriving_p99_us", "producer p99 us while 2,500 a second arrive")),
             ],
         ),
     ]

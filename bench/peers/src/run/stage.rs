@@ -7,7 +7,7 @@ use ::tests::reference;
 
 use super::{LOOK, Measured, Session, forget_page_cache, produce_job, rest};
 use crate::client::{
-    ConsumeJob, DeviceJob, DrainJob, JavaJob, Job, LatencyJob, Target, TransactionsJob,
+    BenchJob, ConsumeJob, DeviceJob, DrainJob, JavaJob, Job, LatencyJob, Target, TransactionsJob,
 };
 use crate::plan::{self, Load, Produce, Secured, Steady, Workload};
 use crate::system::{self, System};
@@ -94,14 +94,13 @@ impl<'a> Stage<'a> {
     pub(super) fn measure(&mut self, system: System) -> Result<Measured, PeersError> {
         let flush = self.workload.flush;
         match &self.workload.load {
-            Load::Produce(load) => {
-                let target = self.session.target(system, load.partitions, flush)?;
-                let job = Job::Produce(produce_job(&target, load, self.amount));
-                let measured = self.session.measure(system, &job)?;
-                self.session.get(system)?.delete(&target.topic)?;
-                check_compression(load, &measured)?;
-                Ok(measured)
+            Load::Produce(load) => self.produce(system, load),
+            Load::Paced(load) => {
+                let full = self.produce(system, &Produce { rate: 0, ..load.clone() })?;
+                let paced = self.produce(system, load)?;
+                Ok(with_ratio(paced, "cost_per_full_speed", "cpu_s_per_gb", &full))
             }
+            Load::Bench { rate, linger_ms } => self.bench(system, *rate, *linger_ms),
             Load::Consume { consumers } => {
                 let job = Job::Consume(ConsumeJob {
                     target: self.held(system)?,
@@ -139,12 +138,27 @@ impl<'a> Stage<'a> {
         }
     }
 
-    fn latency(&mut self, system: System, load: &Steady) -> Result<Measured, PeersError> {
+    fn produce(&mut self, system: System, load: &Produce) -> Result<Measured, PeersError> {
+        let target = self.session.target(system, load.partitions, self.workload.flush)?;
+        let job = Job::Produce(produce_job(&target, load, self.amount));
+        let measured = self.measure_once(system, &target, &job)?;
+        check_compression(load, &measured)?;
+        Ok(measured)
+    }
+
+    fn bench(&mut self, system: System, rate: u64, linger_ms: u32) -> Result<Measured, PeersError> {
         let duration = Duration::from_secs_f64(self.amount);
         if system == System::Device {
             let file = system::scratch().join("device.dat");
             return self.session.measure(system, &Job::Device(DeviceJob { file, duration }));
         }
+        let target = self.session.target(system, 6, self.workload.flush)?;
+        let job = Job::Bench(BenchJob { target: target.clone(), rate, linger_ms, duration });
+        self.measure_once(system, &target, &job)
+    }
+
+    fn latency(&mut self, system: System, load: &Steady) -> Result<Measured, PeersError> {
+        let duration = Duration::from_secs_f64(self.amount);
         let target = self.session.target(system, 6, self.workload.flush)?;
         let job = Job::Latency(LatencyJob {
             target: target.clone(),
@@ -163,17 +177,18 @@ impl<'a> Stage<'a> {
 
     fn java(&mut self, system: System, load: &Produce) -> Result<Measured, PeersError> {
         let target = self.session.target(system, load.partitions, self.workload.flush)?;
-        let job = Job::Java(JavaJob {
+        self.measure_once(system, &target, &Job::Java(self.java_job(&target, load)))
+    }
+
+    fn java_job(&self, target: &Target, load: &Produce) -> JavaJob {
+        JavaJob {
             target: target.clone(),
             class_path: reference::class_path().display().to_string(),
             lines: system::scratch().join("lines"),
             record_bytes: load.record_bytes,
             records: (self.amount / load.record_bytes as f64).max(1.0) as u64,
             settings: plan::java_settings(load),
-        });
-        let measured = self.session.measure(system, &job)?;
-        self.session.get(system)?.delete(&target.topic)?;
-        Ok(measured)
+        }
     }
 
     fn partitions(
@@ -229,6 +244,14 @@ impl<'a> Stage<'a> {
         self.session.get(system)?.delete(&target.topic)?;
         Ok(measured)
     }
+}
+
+/// A run with one more figure, `name`: what its `figure` is to that of another run.
+fn with_ratio(mut run: Measured, name: &str, figure: &str, other: &Measured) -> Measured {
+    if let Some((this, that)) = run.0.get(figure).zip(other.0.get(figure)) {
+        run.0.insert(name.into(), this / that);
+    }
+    run
 }
 
 /// librdkafka sends records as they are, without a word, to a broker that does not advertise what it

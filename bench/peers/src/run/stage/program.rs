@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use usage::process::Usage;
 
-use super::Stage;
+use super::{Stage, with_ratio};
 use crate::PeersError;
 use crate::client::{self, Outcome, Target};
 use crate::machine::Machine;
@@ -56,16 +56,15 @@ impl Stage<'_> {
         load: &Program,
     ) -> Result<Measured, PeersError> {
         let unordered = Told { ordered: false, ..load.told };
-        if !load.told.ordered || system != System::Corelog {
-            return self.run_program(system, load, &unordered);
-        }
-        let (without, _) = self.run_program(system, load, &unordered)?;
-        let mut measured = self.run_program(system, load, &load.told)?;
-        let rate = |figures: &BTreeMap<String, f64>| figures.get("records_per_s").copied();
-        if let (Some(with), Some(without)) = (rate(&measured.0), rate(&without)) {
-            measured.0.insert("rate_per_unordered".into(), with / without);
-        }
-        Ok(measured)
+        let wants = |key| self.workload.figures.iter().any(|figure| figure.key == key);
+        let others = [
+            ("rate_per_unordered", unordered),
+            ("rate_per_consumer", Told { plain: true, members: 1, ..unordered }),
+        ];
+        let other = others.into_iter().find(|(key, _)| system == System::Corelog && wants(*key));
+        let Some((key, told)) = other else { return self.run_program(system, load, &unordered) };
+        let other = self.run_program(system, load, &told)?;
+        Ok(with_ratio(self.run_program(system, load, &load.told)?, key, "records_per_s", &other))
     }
 
     fn run_program(

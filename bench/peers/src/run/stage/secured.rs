@@ -1,9 +1,8 @@
 //! Runs by clients that come through TLS and log in.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Stage;
+use super::{Stage, with_ratio};
 use crate::PeersError;
 use crate::client::{ConsumeJob, Job, LoginsJob, StalledJob, Target};
 use crate::doors::{Door, Doors, PASSWORD, USER};
@@ -21,13 +20,8 @@ impl Stage<'_> {
         if system != System::Corelog || !has_figure(WITHOUT_TLS) {
             return self.through(system, load, Door::Tls);
         }
-        let (plain, _) = self.through(system, load, Door::Bare)?;
-        let mut measured = self.through(system, load, Door::Tls)?;
-        let cost = |figures: &BTreeMap<String, f64>| figures.get("cpu_s_per_gb").copied();
-        if let (Some(with), Some(without)) = (cost(&measured.0), cost(&plain)) {
-            measured.0.insert(WITHOUT_TLS.into(), with / without);
-        }
-        Ok(measured)
+        let plain = self.through(system, load, Door::Bare)?;
+        Ok(with_ratio(self.through(system, load, Door::Tls)?, WITHOUT_TLS, "cpu_s_per_gb", &plain))
     }
 
     fn through(
@@ -46,6 +40,12 @@ impl Stage<'_> {
                 let mut job = produce_job(&at(&target, &doors, door), load, self.amount);
                 job.settings.extend(doors.settings(door));
                 self.measure_once(system, &target, &Job::Produce(job))
+            }
+            Secured::Java(load) => {
+                let target = self.session.target(system, load.partitions, false)?;
+                let mut job = self.java_job(&at(&target, &doors, door), load);
+                job.settings.extend(doors.java_settings(door));
+                self.measure_once(system, &target, &Job::Java(job))
             }
             Secured::Consume => {
                 let target = self.held(system)?;
