@@ -5,13 +5,14 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tests::broker::Broker;
 use tests::place;
+use tests::wire::{Bytes, METADATA, Wire};
 
 use crate::disk::one;
-use crate::fixture::{Fixture, is_foreign};
+use crate::fixture::{Fixture, end_cluster, is_foreign, start_cluster};
 
 /// Longest time until a refusal.
 const REFUSED_WITHIN_S: &str = "20";
@@ -260,4 +261,27 @@ fn settings_that_nobody_knows_or_that_cannot_be() {
         judge(&output, &[hint]);
         fixture.leave();
     }
+}
+
+#[test]
+fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
+    let Some(mut cluster) = start_cluster("first-answers", 2, "") else { return };
+    // The only broker of a cluster would count as alive at once.
+    cluster.brokers[1].stop().unwrap();
+    let port = cluster.brokers[0].plan.kafka;
+    for _ in 0..5 {
+        cluster.brokers[0].kill().unwrap();
+        cluster.brokers[0].launch().unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut wire = loop {
+            match Wire::connect(port) {
+                Ok(wire) => break wire,
+                Err(error) => assert!(Instant::now() < deadline, "{error}"),
+            }
+        };
+        let mut answer = wire.call(METADATA, 1, &Bytes::default().i32(0)).unwrap();
+        assert_ne!(answer.i32().unwrap(), 0);
+    }
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
 }

@@ -20,7 +20,7 @@ pub(crate) struct Seen<'a> {
 /// Every broker that lives and has a listener of this name: clients go on by the listener that they came by.
 pub(crate) fn seen<'a>(shard: &'a Shard, image: &'a Image, listener: &str) -> Vec<Seen<'a>> {
     let alive = image.brokers().filter(|broker| broker.state != BrokerState::Fenced);
-    alive.filter_map(|broker| see(shard, broker, listener)).collect()
+    see_all(shard, image, alive, listener)
 }
 
 /// How long a broker that fell silent is still named to Kafka clients. With the time until it is fenced that makes the 9 s of
@@ -36,7 +36,22 @@ pub(crate) fn listed<'a>(shard: &'a Shard, image: &'a Image, listener: &str) -> 
         broker.state != BrokerState::Fenced
             || silent.is_some_and(|since| now.since(since) < SILENT_LISTED_MAX)
     };
-    image.brokers().filter(is_listed).filter_map(|it| see(shard, it, listener)).collect()
+    see_all(shard, image, image.brokers().filter(is_listed), listener)
+}
+
+/// These brokers, or else this one. Its ports are open a moment before it counts as alive, and when a whole cluster starts no
+/// other does either. Clients forget the brokers that an answer does not name, and would have nobody left to ask.
+fn see_all<'a>(
+    shard: &'a Shard,
+    image: &'a Image,
+    brokers: impl Iterator<Item = &'a Broker>,
+    listener: &str,
+) -> Vec<Seen<'a>> {
+    let mut all: Vec<_> = brokers.filter_map(|it| see(shard, it, listener)).collect();
+    if all.is_empty() {
+        all.extend(image.broker(shard.node.broker_id).and_then(|own| see(shard, own, listener)));
+    }
+    all
 }
 
 fn see<'a>(shard: &'a Shard, broker: &'a Broker, listener: &str) -> Option<Seen<'a>> {
