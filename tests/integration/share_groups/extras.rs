@@ -214,6 +214,39 @@ fn room_in_a_full_window_goes_to_the_member_that_waits() {
 }
 
 #[test]
+fn a_fetch_that_outlives_its_session_takes_nothing() {
+    if is_foreign() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    let [mut gone, mut other] = ["gone", "other"].map(|name| Member::join(&server, name));
+    let mut closing = Member { client: server.connect(), id: gone.id.clone(), ..gone };
+    gone.wait_ms = 10_000;
+    let waiting = std::thread::spawn(move || (gone.fetch(5), gone));
+    let deadline = Instant::now() + PATIENCE;
+    while server.plan.metric("corelog_fetch_waits_total").unwrap() == 0.0 {
+        assert!(Instant::now() < deadline, "nobody waits");
+    }
+    assert_eq!(closing.acknowledge_as(-1, &[]), ErrorCode::None);
+    produce(&mut client, 3);
+    assert_eq!(waiting.join().unwrap().0, []);
+    assert_eq!(other.wait_for_some(5), [(0, 2, 1)]);
+}
+
+#[test]
+fn a_session_that_is_replaced_gives_its_records_back() {
+    if is_foreign() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    produce(&mut client, 3);
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.wait_for_some(5), [(0, 2, 1)]);
+    one.epoch = 0;
+    assert_eq!(one.fetch(5), [(0, 2, 2)]);
+}
+
+#[test]
 fn a_key_has_one_record_in_flight() {
     let (server, mut client) = begin(&[("share.ordering", "key")]);
     write(&mut client, &keyed(&["a", "b", "a", "c", "b"], ("", "")));

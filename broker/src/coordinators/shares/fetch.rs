@@ -52,6 +52,8 @@ struct Seen {
     committed: bool,
     /// There is a little, which is handed out then if no more has come.
     gathers_until: Option<Nanos>,
+    /// The member's session has ended meanwhile. What it got now, nobody would give back before its locks run out.
+    has_left: bool,
 }
 
 /// What a member gets of one partition.
@@ -81,7 +83,13 @@ impl Part {
             pieces: Vec::new(),
             bytes: 0,
             acquired: Vec::new(),
-            seen: Seen { openings: 0, end: None, committed: false, gathers_until: None },
+            seen: Seen {
+                openings: 0,
+                end: None,
+                committed: false,
+                gathers_until: None,
+                has_left: false,
+            },
         }
     }
 
@@ -89,6 +97,10 @@ impl Part {
         let mut part = Self::error(ErrorCode::None);
         part.seen = seen;
         part
+    }
+
+    fn left() -> Self {
+        Self::nothing(Seen { has_left: true, ..Seen::default() })
     }
 
     fn records(&self) -> i64 {
@@ -122,9 +134,11 @@ pub(crate) async fn fetch(
     let mut waited = false;
     loop {
         let mut loan = shard.fetch_memory.acquire(most).await;
-        let parts = take_all(shard, wish, partitions).await;
+        let parts = take_all(shard, wish, partitions, waited).await;
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
-        let any = |part: &Part| part.error != ErrorCode::None || !part.acquired.is_empty();
+        let any = |part: &Part| {
+            part.error != ErrorCode::None || !part.acquired.is_empty() || part.seen.has_left
+        };
         let is_over = shard.world.now() >= deadline || shard.is_stopping() || client.has_left();
         if parts.iter().any(any) || is_over {
             shard.metrics.add(Count::FetchBytes, bytes as u64);
@@ -145,6 +159,9 @@ pub(crate) async fn fetch(
         let news = news(shard, wish, partitions, &parts, deadline);
         until_news(shard, news, (deadline, client)).await;
         shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
+        if client.has_left() {
+            return (parts, None);
+        }
     }
 }
 
@@ -163,18 +180,23 @@ impl Left {
 }
 
 /// Takes what there is now of every partition, those of this shard first.
-async fn take_all(shard: &Rc<Shard>, wish: &Wish, partitions: &[TopicPartition]) -> Vec<Part> {
+async fn take_all(
+    shard: &Rc<Shard>,
+    wish: &Wish,
+    partitions: &[TopicPartition],
+    has_waited: bool,
+) -> Vec<Part> {
     let mut left = Left { records: wish.records, bytes: wish.max_bytes };
     let absent = |id: &TopicPartition| Part::error(shard.view.absent(*id));
     let mut parts: Vec<Part> = partitions.iter().map(absent).collect();
     for (home, slots) in homes(shard, partitions) {
         let asked: Vec<TopicPartition> = slots.iter().map(|slot| partitions[*slot]).collect();
         let taken = if home == shard.id {
-            take_here(shard, wish, &asked, left).await
+            take_here(shard, wish, &asked, left, has_waited).await
         } else {
             let wish = wish.clone();
             let there = shard.on(home, move |there: Rc<Shard>| async move {
-                let taken = take_here(&there, &wish, &asked, left).await;
+                let taken = take_here(&there, &wish, &asked, left, has_waited).await;
                 taken.into_iter().map(Part::pack).collect::<Vec<Sent>>()
             });
             match there.await {
@@ -208,19 +230,24 @@ async fn take_here(
     wish: &Wish,
     partitions: &[TopicPartition],
     mut left: Left,
+    has_waited: bool,
 ) -> Vec<Part> {
     // All of them first, so that states which are not known yet are read side by side.
     let find = |id: &TopicPartition| {
         let key = Key { group: Arc::clone(&wish.who.group), partition: *id };
-        let found = shard.shares.find(shard, &key);
-        found.inspect(|share| share.enter(&wish.who.member))
+        let member = &wish.who.member;
+        if has_waited && shard.shares.known(&key).is_none_or(|share| !share.has(member)) {
+            return None;
+        }
+        Some(shard.shares.find(shard, &key).inspect(|share| share.enter(member)))
     };
     let found: Vec<_> = partitions.iter().map(find).collect();
     let mut parts = Vec::with_capacity(found.len());
     for share in found {
         let part = match share {
-            Ok(share) => take(shard, &share, wish, left).await.unwrap_or_else(Part::error),
-            Err(code) => Part::error(code),
+            None => Part::left(),
+            Some(Ok(share)) => take(shard, &share, wish, left).await.unwrap_or_else(Part::error),
+            Some(Err(code)) => Part::error(code),
         };
         left.less(&part);
         parts.push(part);
@@ -252,7 +279,7 @@ async fn take(
         })?;
         let end =
             if committed { partition.last_stable_offset() } else { partition.high_watermark() };
-        seen = Seen { openings, end: next.map(|_| end), committed, gathers_until: None };
+        seen = Seen { openings, end: next.map(|_| end), committed, ..Seen::default() };
         let Some(from) = next.filter(|next| *next < end) else { break };
         if left.records <= 0 || left.bytes == 0 {
             break;
@@ -279,6 +306,9 @@ async fn take(
         }
         if found.bytes == 0 {
             break;
+        }
+        if !share.has(&ask.member) {
+            return Ok(Part::left());
         }
         found.aborted.sort_unstable();
         let mut lies = Vec::new();

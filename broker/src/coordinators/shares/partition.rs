@@ -277,6 +277,11 @@ impl SharePartition {
         }
     }
 
+    /// Whether a member has asked for records, and not left since.
+    pub(crate) fn has(&self, member: &str) -> bool {
+        self.members.borrow().contains(member)
+    }
+
     /// A member's session is over: what it has is given back.
     pub(crate) fn leave(self: &Rc<Self>, shard: &Rc<Shard>, member: &str) {
         self.members.borrow_mut().remove(member);

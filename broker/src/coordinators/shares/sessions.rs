@@ -31,7 +31,7 @@ pub(crate) struct Turn {
     pub(crate) partitions: Vec<TopicPartition>,
     /// The session that has begun, if one has.
     pub(crate) begun: Option<u64>,
-    /// The session is over: where the member may still have records.
+    /// The session is over, or has replaced another: where the member may still have records.
     pub(crate) left: Vec<TopicPartition>,
 }
 
@@ -64,8 +64,10 @@ impl Sessions {
         changes: Changes,
         most: usize,
     ) -> Result<Turn, ErrorCode> {
+        let mut left = Vec::new();
         if epoch == FIRST {
-            self.sessions.remove(who);
+            // Clients acknowledge nothing that they got in a session which they have given up: it would stay locked.
+            left.extend(self.sessions.remove(who).into_iter().flat_map(|old| old.touched));
             if self.sessions.len() >= most {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
@@ -101,7 +103,7 @@ impl Sessions {
             session.partitions.rotate_left(1);
         }
         let begun = (epoch == FIRST).then_some(session.number);
-        Ok(Turn { partitions, begun, left: Vec::new() })
+        Ok(Turn { partitions, begun, left })
     }
 
     /// The connection is gone over which a session was begun. Gives where its member may still have records.

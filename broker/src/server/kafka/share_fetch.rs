@@ -100,6 +100,7 @@ async fn serve(
         shares::leave(shard, &who, left).await;
         return Ok((who, found));
     }
+    shares::leave(shard, &who, left).await;
     if rights.are_checked() {
         // They may have changed since the session learned of a partition.
         let image = shard.view.image();
