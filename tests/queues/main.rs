@@ -139,6 +139,9 @@ fn live(
     }
     for _ in 0..options.kills {
         told = told.and_then(|()| group.all_work());
+        if told.is_err() {
+            break;
+        }
         group.kill_first()?;
         group.join()?;
         told = told.and_then(|()| group.works_on());

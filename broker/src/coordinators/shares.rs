@@ -35,6 +35,7 @@ mod dead_letters;
 mod fetch;
 mod keeper;
 mod partition;
+mod readers;
 mod records;
 mod sessions;
 mod settings;

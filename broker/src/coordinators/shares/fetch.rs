@@ -17,7 +17,7 @@ use super::partition::SharePartition;
 use super::records;
 use super::sessions::Who;
 use super::states::Key;
-use super::window::{Acquired, Ask, Batch};
+use super::window::{Acquired, Ask, Batch, Window};
 use crate::coordinators::engine::Now;
 use crate::partitions::answer::Piece;
 use crate::partitions::read::patience::Patience;
@@ -39,8 +39,8 @@ pub(crate) struct Wish {
     /// No more than that, even if a batch has more.
     pub(crate) exactly: bool,
     pub(crate) max_bytes: usize,
-    /// From then on it takes what there is, however little.
-    pub(crate) gathers_until: Nanos,
+    /// From then on it takes what there is, however little, and whoever else waits.
+    pub(crate) patient_until: Nanos,
 }
 
 /// What was seen of a partition that had nothing to give.
@@ -50,8 +50,8 @@ struct Seen {
     /// The end of what readers may see; `None` if there is no room for more before somebody acknowledges.
     end: Option<i64>,
     committed: bool,
-    /// There is a little, which is handed out then if no more has come.
-    gathers_until: Option<Nanos>,
+    /// There are records, but too few, or it is another member's turn: they are looked at again then.
+    again_at: Option<Nanos>,
     /// The member's session has ended meanwhile. What it got now, nobody would give back before its locks run out.
     has_left: bool,
 }
@@ -87,7 +87,7 @@ impl Part {
                 openings: 0,
                 end: None,
                 committed: false,
-                gathers_until: None,
+                again_at: None,
                 has_left: false,
             },
         }
@@ -154,8 +154,8 @@ pub(crate) async fn fetch(
             shard.metrics.add(Count::FetchWaits, 1);
         }
         shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
-        let gathered = parts.iter().filter_map(|part| part.seen.gathers_until);
-        let deadline = gathered.fold(deadline, Nanos::min);
+        let again = parts.iter().filter_map(|part| part.seen.again_at);
+        let deadline = again.fold(deadline, Nanos::min);
         let news = news(shard, wish, partitions, &parts, deadline);
         until_news(shard, news, (deadline, client)).await;
         shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
@@ -236,10 +236,17 @@ async fn take_here(
     let find = |id: &TopicPartition| {
         let key = Key { group: Arc::clone(&wish.who.group), partition: *id };
         let member = &wish.who.member;
-        if has_waited && shard.shares.known(&key).is_none_or(|share| !share.has(member)) {
+        if has_waited
+            && shard.shares.known(&key).is_none_or(|share| !share.readers.borrow().has(member))
+        {
             return None;
         }
-        Some(shard.shares.find(shard, &key).inspect(|share| share.enter(member)))
+        Some(
+            shard
+                .shares
+                .find(shard, &key)
+                .inspect(|share| share.readers.borrow_mut().enter(shard.world.now(), member)),
+        )
     };
     let found: Vec<_> = partitions.iter().map(find).collect();
     let mut parts = Vec::with_capacity(found.len());
@@ -285,10 +292,12 @@ async fn take(
             break;
         }
         let now = shard.world.now();
-        if settings.in_key_order && now < wish.gathers_until {
-            let until = share.look(|it| it.gathers_until(now, left.records, end, &settings.rules));
-            if let Some(until) = until.flatten() {
-                return Ok(Part::nothing(Seen { end: None, gathers_until: Some(until), ..seen }));
+        if now < wish.patient_until {
+            let gathers = |it: &Window| it.gathers_until(now, left.records, end, &settings.rules);
+            let gathers = if settings.in_key_order { share.look(gathers).flatten() } else { None };
+            let yields = || share.readers.borrow_mut().yields_until(now, &ask.member);
+            if let Some(until) = gathers.or_else(yields) {
+                return Ok(Part::nothing(Seen { end: None, again_at: Some(until), ..seen }));
             }
         }
         // Records that have waited for others of their key lie scattered among those that are known.
@@ -307,7 +316,7 @@ async fn take(
         if found.bytes == 0 {
             break;
         }
-        if !share.has(&ask.member) {
+        if !share.readers.borrow().has(&ask.member) {
             return Ok(Part::left());
         }
         found.aborted.sort_unstable();
@@ -339,6 +348,7 @@ async fn take(
         if acquired.is_empty() {
             continue;
         }
+        share.readers.borrow_mut().served(&ask.member);
         let pieces = records::cut_out(&found.pieces, &lies, &acquired, &opened);
         let bytes = pieces.iter().map(|piece| piece.as_slice().len()).sum();
         let read = lies.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));

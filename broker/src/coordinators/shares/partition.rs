@@ -5,15 +5,14 @@
 //! members cost one record; and the records of all partitions of a core cost one place in the journal.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use protocol::ErrorCode;
 use protocol::kafka::share_fetch::AcknowledgementBatch;
 use runtime::sync::Notify;
 use runtime::{Nanos, TaskClass};
 
+use super::readers::Readers;
 use super::settings::{GroupSettings, Reset};
 use super::states::Key;
 use super::window::{Acknowledged, Window, Wrong};
@@ -39,8 +38,7 @@ pub(crate) struct SharePartition {
     phase: RefCell<Phase>,
     /// The epoch of the state that this one goes on from.
     state_epoch: Cell<i32>,
-    /// Members that have asked for records and not left since.
-    members: RefCell<BTreeSet<Arc<str>>>,
+    pub(super) readers: RefCell<Readers>,
     /// Up to which change of the window all is written.
     written: Cell<u64>,
     is_writing: Cell<bool>,
@@ -72,7 +70,7 @@ impl SharePartition {
             partition,
             phase: RefCell::new(Phase::Loading),
             state_epoch: Cell::new(0),
-            members: RefCell::default(),
+            readers: RefCell::default(),
             written: Cell::new(0),
             is_writing: Cell::new(false),
             is_burying: Cell::new(false),
@@ -269,22 +267,9 @@ impl SharePartition {
         Ok(())
     }
 
-    /// A member has asked for records.
-    pub(crate) fn enter(&self, member: &Arc<str>) {
-        let mut members = self.members.borrow_mut();
-        if !members.contains(member) {
-            members.insert(Arc::clone(member));
-        }
-    }
-
-    /// Whether a member has asked for records, and not left since.
-    pub(crate) fn has(&self, member: &str) -> bool {
-        self.members.borrow().contains(member)
-    }
-
     /// A member's session is over: what it has is given back.
     pub(crate) fn leave(self: &Rc<Self>, shard: &Rc<Shard>, member: &str) {
-        self.members.borrow_mut().remove(member);
+        self.readers.borrow_mut().leave(member);
         let settings = self.settings(shard);
         // Of one that is not served nobody has anything.
         let now = shard.world.now();
@@ -294,7 +279,7 @@ impl SharePartition {
 
     /// Whether nobody reads it and nothing is left to write.
     pub(crate) fn is_idle(&self) -> bool {
-        self.members.borrow().is_empty() && !self.is_writing.get() && !self.is_burying.get()
+        self.readers.borrow().is_empty() && !self.is_writing.get() && !self.is_burying.get()
     }
 
     /// The time has come for locks to end.

@@ -125,7 +125,7 @@ async fn serve(
             who: who.clone(),
             records: body.max_records.into(),
             exactly: body.share_acquire_mode == RECORD_LIMIT,
-            gathers_until: deadline.min(now + GATHER_MAX),
+            patient_until: deadline.min(now + GATHER_MAX),
             max_bytes: usize::try_from(body.max_bytes)
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),
