@@ -273,13 +273,14 @@ fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
         cluster.brokers[0].kill().unwrap();
         cluster.brokers[0].launch().unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
-        let mut wire = loop {
-            match Wire::connect(port) {
-                Ok(wire) => break wire,
+        // The port of the one that was killed may be open a little longer.
+        let ask = || Wire::connect(port)?.call(METADATA, 1, &Bytes::default().i32(0));
+        let mut answer = loop {
+            match ask() {
+                Ok(answer) => break answer,
                 Err(error) => assert!(Instant::now() < deadline, "{error}"),
             }
         };
-        let mut answer = wire.call(METADATA, 1, &Bytes::default().i32(0)).unwrap();
         assert_ne!(answer.i32().unwrap(), 0);
     }
     cluster.brokers[1].start().unwrap();
