@@ -39,8 +39,10 @@ pub(crate) struct Wish {
     /// No more than that, even if a batch has more.
     pub(crate) exactly: bool,
     pub(crate) max_bytes: usize,
-    /// From then on it takes what there is, however little, and whoever else waits.
-    pub(crate) patient_until: Nanos,
+    /// From then on it takes what there is, however little.
+    pub(crate) gathers_until: Nanos,
+    /// And from then on whoever else waits, or nothing.
+    pub(crate) deadline: Nanos,
 }
 
 /// What was seen of a partition that had nothing to give.
@@ -122,13 +124,13 @@ impl Sent {
     }
 }
 
-/// Gets records. Waits until `deadline` while there are none; an error of any partition ends the wait, and so does a client
+/// Gets records. Waits until the deadline while there are none; an error of any partition ends the wait, and so does a client
 /// that leaves. Gives a part for each partition, in order, and the memory that they take.
 pub(crate) async fn fetch(
     shard: &Rc<Shard>,
     wish: &Wish,
     partitions: &[TopicPartition],
-    (deadline, client): (Nanos, &Rc<Patience>),
+    client: &Rc<Patience>,
 ) -> (Vec<Part>, Option<Permit>) {
     let most = wish.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
     let mut waited = false;
@@ -139,7 +141,8 @@ pub(crate) async fn fetch(
         let any = |part: &Part| {
             part.error != ErrorCode::None || !part.acquired.is_empty() || part.seen.has_left
         };
-        let is_over = shard.world.now() >= deadline || shard.is_stopping() || client.has_left();
+        let is_over =
+            shard.world.now() >= wish.deadline || shard.is_stopping() || client.has_left();
         if parts.iter().any(any) || is_over {
             shard.metrics.add(Count::FetchBytes, bytes as u64);
             loan.release(loan.units().saturating_sub(bytes as u64));
@@ -155,7 +158,7 @@ pub(crate) async fn fetch(
         }
         shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
         let again = parts.iter().filter_map(|part| part.seen.again_at);
-        let deadline = again.fold(deadline, Nanos::min);
+        let deadline = again.fold(wish.deadline, Nanos::min);
         let news = news(shard, wish, partitions, &parts, deadline);
         until_news(shard, news, (deadline, client)).await;
         shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
@@ -292,9 +295,10 @@ async fn take(
             break;
         }
         let now = shard.world.now();
-        if now < wish.patient_until {
+        if now < wish.deadline {
             let gathers = |it: &Window| it.gathers_until(now, left.records, end, &settings.rules);
-            let gathers = if settings.in_key_order { share.look(gathers).flatten() } else { None };
+            let may_gather = settings.in_key_order && now < wish.gathers_until;
+            let gathers = if may_gather { share.look(gathers).flatten() } else { None };
             let yields = || share.readers.borrow_mut().yields_until(now, &ask.member);
             if let Some(until) = gathers.or_else(yields) {
                 return Ok(Part::nothing(Seen { end: None, again_at: Some(until), ..seen }));

@@ -125,14 +125,14 @@ async fn serve(
             who: who.clone(),
             records: body.max_records.into(),
             exactly: body.share_acquire_mode == RECORD_LIMIT,
-            patient_until: deadline.min(now + GATHER_MAX),
+            gathers_until: now + GATHER_MAX,
+            // What cannot be read is told at once.
+            deadline: if found.unknown.is_empty() { deadline } else { now },
             max_bytes: usize::try_from(body.max_bytes)
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),
         };
-        // What cannot be read is told at once.
-        let deadline = if found.unknown.is_empty() { deadline } else { shard.world.now() };
-        let fetched = shares::fetch(shard, &wish, &partitions, (deadline, &request.client)).await;
+        let fetched = shares::fetch(shard, &wish, &partitions, &request.client).await;
         found.loan = fetched.1;
         found.parts = partitions.into_iter().zip(fetched.0).collect();
     }
