@@ -25,6 +25,8 @@ use crate::real::memory;
 
 /// Pieces are multiples of this, so that shreds stay useful.
 pub(super) const UNIT_BYTES: usize = 64 << 10;
+/// One part in so many of the planned memory may be free, however much is in use.
+const RESERVE_SHARE: usize = 16;
 
 /// One shard's memory for everything from a unit on. Pieces come back from whatever thread had them last.
 pub(super) struct Arena {
@@ -47,7 +49,7 @@ struct State {
 }
 
 impl Arena {
-    /// Keeps the pages of what comes back as long as there are no more than `bytes_max`.
+    /// Keeps the pages of what comes back as long as there are no more than `bytes_max`, and of a reserve in any case.
     pub(super) fn new(paging: Paging, bytes_max: usize) -> Arc<Self> {
         let units = bytes_max.saturating_mul(2) / UNIT_BYTES;
         let region = Region::new(units);
@@ -92,6 +94,16 @@ impl Arena {
         (Piece { base, bytes, first, arena: self.clone() }, known.is_some())
     }
 
+    /// As [`Self::give_up`], but a reserve stays. While more is in use than was planned, every piece would lose its pages when it
+    /// comes back, and the next one get new ones: that doubles what a byte costs.
+    pub(super) fn trim(&self, bytes: usize) -> usize {
+        let spare = self.free_bytes().saturating_sub(self.bytes_max / RESERVE_SHARE);
+        match bytes.min(spare) {
+            0 => 0,
+            bytes => self.give_up(bytes),
+        }
+    }
+
     /// Returns the pages of free memory to the machine until at least `bytes` have gone, the shortest
     /// pieces first: they are the least likely to be of use.
     pub(super) fn give_up(&self, bytes: usize) -> usize {
@@ -113,7 +125,7 @@ impl Arena {
     /// Takes the pages from units that nobody has.
     fn strip(&self, state: &mut State, first: usize, units: usize) {
         if let Some(region) = &self.region {
-            // SAFETY: the caller took them out of `free`, or is the piece that ends, and holds the lock: nobody
+            // SAFETY: the caller took them out of `free`, and holds the lock: nobody
             // finds them (fact 1) before they are in `bare`.
             unsafe { region.forget(first, units) };
         }
@@ -180,20 +192,16 @@ impl Drop for Piece {
         let arena = &self.arena;
         if let Some(first) = self.first {
             let mut state = arena.state();
-            let units = self.bytes / UNIT_BYTES;
-            if arena.all_bytes() <= arena.bytes_max {
-                state.free.put(first, units);
-                arena.free_bytes.fetch_add(self.bytes, Ordering::Relaxed);
-            } else {
-                arena.strip(&mut state, first, units);
-                arena.all_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-            }
+            state.free.put(first, self.bytes / UNIT_BYTES);
+            arena.free_bytes.fetch_add(self.bytes, Ordering::Relaxed);
+            drop(state);
         } else {
             // SAFETY: without a first unit the memory is from `allocate`, for the same number of bytes and so the same
             // layout; a piece is no `Clone`, so it is freed once.
             unsafe { dealloc(self.base.as_ptr(), layout(self.bytes)) };
             arena.all_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         }
+        arena.trim(arena.all_bytes().saturating_sub(arena.bytes_max));
     }
 }
 

@@ -128,7 +128,7 @@ impl Pool {
         count.set(count.get() + 1);
         let excess = self.all_bytes().saturating_sub(self.all_bytes_max);
         if !recycled && excess > 0 {
-            let gone = self.large.give_up(excess);
+            let gone = self.large.trim(excess);
             self.give_up_small(excess.saturating_sub(gone));
         }
     }

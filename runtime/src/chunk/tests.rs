@@ -179,6 +179,18 @@ fn large_memory_is_used_again_for_any_size_wherever_it_was_given_back() {
 }
 
 #[test]
+fn memory_is_used_again_while_more_is_in_use_than_planned() {
+    let pool = pool(1 << 20);
+    let _cache = Chunk::new(&pool, 1 << 20);
+    for _ in 0..10 {
+        drop(Chunk::new(&pool, 64 << 10));
+    }
+    assert_eq!((pool.stats().fresh_count, pool.stats().recycled_count), (2, 9));
+    drop(Chunk::new(&pool, 512 << 10));
+    assert_eq!(pool.stats().free_bytes, 64 << 10, "the reserve, and no more");
+}
+
+#[test]
 fn shreds_give_way_to_what_does_not_fit_them() {
     let pool = pool(1 << 20);
     let mut chunks: Vec<_> = (0..16).map(|_| Some(Chunk::new(&pool, 64 << 10))).collect();
