@@ -220,12 +220,12 @@ impl Chunk {
         self.0.base.as_ptr()
     }
 
-    /// Publishes the first `len` bytes, which were read from a file.
+    /// Publishes bytes up to `len`, which were read from a file.
     ///
     /// # Safety
-    /// The kernel has written them and is done with the memory; nothing was published before.
+    /// The kernel has written all that were not published before, and is done with the memory.
     pub(crate) unsafe fn publish_read(&self, len: usize) {
-        debug_assert!(self.is_empty() && len <= self.capacity());
+        debug_assert!(self.len() <= len && len <= self.capacity());
         self.publish(len);
     }
 

@@ -245,6 +245,26 @@ impl File {
         }
     }
 
+    /// Appends `count` bytes from `position` to a chunk, fewer only at the end of the file: a long read can be made in pieces
+    /// without a copy. `InvalidInput` unless both numbers and the chunk's length are multiples of [`BLOCK_BYTES`], the chunk has
+    /// room, and nobody shares it.
+    pub async fn read_on(&self, chunk: Chunk, position: u64, count: usize) -> io::Result<Chunk> {
+        let numbers = [position, count as u64, chunk.len() as u64];
+        let is_aligned = numbers.iter().all(|it| it.is_multiple_of(BLOCK_BYTES as u64));
+        if !is_aligned || count > chunk.room() || chunk.is_shared() {
+            let message = "whole blocks are read, into room that nobody shares";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+        }
+        match &self.0 {
+            FileKind::Real(file) => file.read_on(chunk, position, count).await,
+            FileKind::Sim(file) => {
+                let block = apart(file.read_at(position, count)).await?;
+                chunk.push(&block).expect("its room was looked at");
+                Ok(chunk)
+            }
+        }
+    }
+
     /// Writes published bytes of a chunk to `position`. Both ends of `range` and `position` are
     /// multiples of [`BLOCK_BYTES`]. A short write is `StorageFull`, never `Ok`; how much of it is
     /// on disk after an error, or if the future is dropped, is unknown.

@@ -111,12 +111,21 @@ impl World {
 
     /// Waits until the kernel was visited and everybody who was ready has run.
     pub(crate) async fn turn(&self) {
+        self.step_back(Self::wake_after_visit).await;
+    }
+
+    pub(crate) async fn give_way(&self) {
+        self.step_back(Self::wake_in_a_lull).await;
+    }
+
+    /// Waits once, until what `line_up` has arranged wakes the task.
+    async fn step_back(&self, line_up: impl Fn(&Self, &std::task::Waker)) {
         let mut waited = false;
         poll_fn(|context| {
             if std::mem::replace(&mut waited, true) {
                 return Poll::Ready(());
             }
-            self.wake_after_visit(context.waker());
+            line_up(self, context.waker());
             Poll::Pending
         })
         .await;

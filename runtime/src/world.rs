@@ -163,6 +163,15 @@ impl World {
         }
     }
 
+    /// Between the pieces of long work for a client. Those who give way go on one at a time: when nobody else is ready, or after
+    /// 300 µs. A small request takes several rounds, and with [`Self::turn`] it would meet a piece of everybody's in each.
+    pub async fn give_way(&self) {
+        match &self.0 {
+            Kind::Real(world) => world.give_way().await,
+            Kind::Sim(_) => self.turn_if_needed().await,
+        }
+    }
+
     /// Takes a turn if this task has run long enough that others wait. Nearly free otherwise.
     pub async fn turn_if_needed(&self) {
         let needed = match &self.0 {

@@ -31,6 +31,8 @@ on_both! {
     a_stream_that_ends_with_its_last_bytes_is_read_to_its_end
     thousands_of_connections_wait_and_are_served
     background_work_gets_a_small_share_of_a_busy_shard_and_all_of_an_idle_one
+    who_gives_way_goes_on_alone_and_however_busy_others_are
+    a_read_goes_on_where_the_last_one_ended
 }
 
 const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous: false };
@@ -328,4 +330,47 @@ fn a_waker_may_outlive_its_engine() {
     assert!(begun.elapsed() >= Duration::from_millis(5));
     let queue = Queue::new(1);
     runtime::block_on(|_world| async { queue.push(1).await }).unwrap().unwrap();
+}
+
+fn who_gives_way_goes_on_alone_and_however_busy_others_are(io: Io) {
+    check(io, |world| async move {
+        let pieces = Rc::new(Cell::new(0));
+        for _ in 0..10 {
+            let (there, pieces) = (world.clone(), pieces.clone());
+            world.spawn(TaskClass::Serve, async move {
+                for _ in 0..10 {
+                    there.give_way().await;
+                    pieces.set(pieces.get() + 1);
+                }
+            });
+        }
+        while pieces.get() < 100 {
+            let before = pieces.get();
+            world.turn().await;
+            assert!(pieces.get() <= before + 1, "{} pieces in one round", pieces.get() - before);
+        }
+        // And a shard with nothing else to do does not fall asleep over it.
+        world.give_way().await;
+    });
+}
+
+fn a_read_goes_on_where_the_last_one_ended(io: Io) {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let bytes: Vec<u8> = (0..4 * BLOCK_BYTES + 10).map(|at| (at % 251) as u8).collect();
+    std::fs::write(directory.path().join("f"), &bytes).unwrap();
+    check(io, |world| async move {
+        const BLOCK: u64 = BLOCK_BYTES as u64;
+        let file = world.disk().open(directory.path().join("f"), WRITE).await.unwrap();
+        let chunk = file.read_on(world.chunk(8 * BLOCK_BYTES), BLOCK, BLOCK_BYTES).await.unwrap();
+        for (chunk, position, count) in [
+            (chunk.clone(), 0, BLOCK_BYTES),
+            (world.chunk(BLOCK_BYTES), 1, BLOCK_BYTES),
+            (world.chunk(BLOCK_BYTES), 0, 2 * BLOCK_BYTES),
+        ] {
+            let refused = file.read_on(chunk, position, count).await.err().map(|it| it.kind());
+            assert_eq!(refused, Some(std::io::ErrorKind::InvalidInput));
+        }
+        let chunk = file.read_on(chunk, 2 * BLOCK, 5 * BLOCK_BYTES).await.unwrap();
+        assert!(chunk.as_bytes() == &bytes[BLOCK_BYTES..]);
+    });
 }

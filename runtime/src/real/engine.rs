@@ -8,6 +8,7 @@
 //! ```
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -29,6 +30,8 @@ const ENTER_EVERY: Duration = Duration::from_micros(50);
 const LOOK_EVERY: usize = 8;
 /// A task that has run this long lets others run if it asks.
 const TURN_AFTER: Duration = Duration::from_micros(200);
+/// However busy the others are, one of those who give way goes on after this long.
+const GIVE_WAY_MAX: Duration = Duration::from_micros(300);
 /// While others are busy, background tasks get one part in this many of the time they take.
 const BACKGROUND_SHARE: i64 = 9;
 /// What background tasks may save up, and owe, in nanoseconds.
@@ -40,6 +43,9 @@ const DEBT_MAX: i64 = 50_000_000;
 pub(crate) struct Rounds {
     /// Who comes back after the kernel was visited.
     turns: RefCell<Vec<Waker>>,
+    /// Who gives way, in line, and when one of them last went on.
+    giving_way: RefCell<VecDeque<Waker>>,
+    went_on: Cell<Nanos>,
     /// When the kernel was last asked for events: since then they may have waited.
     visited: Cell<Nanos>,
     /// When the round began.
@@ -172,14 +178,30 @@ impl World {
             rounds.lag.note(now, late);
         }
         turns.into_iter().for_each(Waker::wake);
+        self.end_giving_way(now);
         rounds.begun.set(now);
+    }
+
+    /// Lets the first of those who give way go on, if nobody else is ready or it is time.
+    fn end_giving_way(&self, now: Nanos) {
+        let rounds = &self.0.rounds;
+        let may = |_: &mut Waker| {
+            self.0.tasks.ready(TaskClass::Serve) == 0
+                || now.since(rounds.went_on.get()) >= GIVE_WAY_MAX
+        };
+        let first = rounds.giving_way.borrow_mut().pop_front_if(may);
+        if let Some(waker) = first {
+            rounds.went_on.set(now);
+            waker.wake();
+        }
     }
 
     /// How long there is nothing to do but to wait.
     fn wait(&self, now: Nanos) -> Wait {
         let inner = &*self.0;
         let ready = inner.tasks.ready(TaskClass::Serve) + inner.tasks.ready(TaskClass::Background);
-        if ready > 0 || !inner.rounds.turns.borrow().is_empty() || inner.kernel.has_reaped() {
+        let in_line = inner.rounds.turns.borrow().len() + inner.rounds.giving_way.borrow().len();
+        if ready + in_line > 0 || inner.kernel.has_reaped() {
             return Wait::No;
         }
         match inner.timers.next() {
@@ -214,6 +236,11 @@ impl World {
             self.0.remote().take(&mut called);
             called.drain(..).for_each(|id| self.0.tasks.wake(id));
         }
+    }
+
+    /// Comes back as [`crate::World::give_way`] says.
+    pub(super) fn wake_in_a_lull(&self, waker: &Waker) {
+        self.0.rounds.giving_way.borrow_mut().push_back(waker.clone());
     }
 
     /// Comes back when the kernel has been visited and everybody who was ready has run.

@@ -22,6 +22,9 @@ use crate::net::ListenOptions;
 
 /// The most slices the kernel takes in one call.
 const SLICES_MAX: usize = 1024;
+/// The most bytes that are sent with one call: the kernel would take megabytes, and a millisecond in which others wait.
+/// A quarter of a megabyte fits with the heads of its TLS records.
+const SEND_BYTES_MAX: usize = 260 << 10;
 /// How long to wait after accepting failed, for descriptors to be closed elsewhere.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -95,6 +98,7 @@ impl Drop for Listener {
 /// A connected socket. Both halves hold it; one task may wait to read while another waits to write.
 struct Socket {
     watched: Watched,
+    world: World,
     peer: SocketAddr,
     /// Who waits to read is not woken for fewer bytes (`SO_RCVLOWAT`).
     worth_waking: Cell<usize>,
@@ -125,7 +129,7 @@ impl Closer {
 impl Stream {
     fn new(world: &World, socket: OwnedFd, peer: SocketAddr) -> Self {
         let watched = Watched::new(&world.0.kernel, socket);
-        Self(Rc::new(Socket { watched, peer, worth_waking: Cell::new(1) }))
+        Self(Rc::new(Socket { watched, world: world.clone(), peer, worth_waking: Cell::new(1) }))
     }
 
     pub(crate) async fn connect(world: &World, addr: SocketAddr) -> io::Result<Self> {
@@ -220,6 +224,18 @@ impl Socket {
         Ok(got)
     }
 
+    /// Sends from the front of `slices`, no more than [`SEND_BYTES_MAX`].
+    fn send_some(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut room = SEND_BYTES_MAX;
+        for (at, slice) in slices.iter().enumerate().take(SLICES_MAX) {
+            if slice.len() > room {
+                return self.send_now(&[&slices[..at], &[IoSlice::new(&slice[..room])]].concat());
+            }
+            room -= slice.len();
+        }
+        self.send_now(slices)
+    }
+
     /// One gathering send of as much as the kernel takes now.
     fn send_now(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         // SAFETY: all-zero is a valid message header: no name, no slices, no control data.
@@ -243,9 +259,12 @@ impl Sender {
     pub(crate) async fn send(&mut self, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
-            let send = || self.0.send_now(slices);
+            let send = || self.0.send_some(slices);
             let sent = poll_fn(|context| self.0.watched.poll(Way::Out, context, send)).await?;
             IoSlice::advance_slices(&mut slices, sent);
+            if !slices.is_empty() {
+                self.0.world.give_way().await;
+            }
         }
         Ok(())
     }

@@ -27,10 +27,10 @@ pub(crate) use file::File;
 use image::Image;
 
 use super::{World, salt};
-use crate::OpenOptions;
 use crate::chunk::BLOCK_BYTES;
 use crate::random::Rng;
 use crate::sync::Notify;
+use crate::{Nanos, OpenOptions};
 
 const FREE_BYTES_UNBOUNDED: u64 = 1 << 40;
 
@@ -44,6 +44,8 @@ struct State {
     faults: RefCell<DiskFaults>,
     rng: RefCell<Rng>,
     ops: Cell<u64>,
+    /// When the last bytes in line will have been moved.
+    busy_until: Cell<Nanos>,
     halted: Cell<bool>,
     halting: Notify,
     fail_next: RefCell<BTreeMap<DiskOp, VecDeque<Option<ErrorKind>>>>,
@@ -63,6 +65,7 @@ impl SimDisk {
             faults: RefCell::new(faults),
             rng: RefCell::new(Rng::new(seed, salt::DISK)),
             ops: Cell::new(0),
+            busy_until: Cell::default(),
             halted: Cell::new(false),
             halting: Notify::new(),
             fail_next: RefCell::default(),
@@ -198,6 +201,15 @@ impl SimDisk {
         file.make_durable(&covered);
         image.sync_all_names();
         Ok(())
+    }
+
+    /// Waits until so many bytes have been moved, behind those of others.
+    async fn carry(&self, world: &World, bytes: usize) {
+        let Some(rate) = self.0.faults.borrow().bytes_per_second else { return };
+        let now = world.now();
+        let until = self.0.busy_until.get().max(now) + Duration::from_secs(bytes as u64) / rate;
+        self.0.busy_until.set(until);
+        world.sleep(until.since(now)).await;
     }
 
     /// Begins an operation: counts it, lets its time pass, lets it fail. After the power is cut it

@@ -65,6 +65,9 @@ impl Notify {
     /// Wakes everyone who waits now. Keeps nothing for later.
     pub fn notify_all(&self) {
         self.generation.set(self.generation.get().wrapping_add(1));
+        if self.waiters.borrow().is_empty() {
+            return;
+        }
         // Taken out first: a waker may run foreign code that comes back here.
         let mut waiters = std::mem::take(&mut *self.waiters.borrow_mut());
         while let Some(waiter) = waiters.pop_front() {

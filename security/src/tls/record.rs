@@ -371,7 +371,10 @@ impl Sender {
             self.inner.send(&mut out).await?;
             records.clear();
             // Encrypting megabytes takes its time, in which others wait.
-            self.world.turn_if_needed().await;
+            match left.chunks {
+                [] => self.world.turn_if_needed().await,
+                _ => self.world.give_way().await,
+            }
         }
         Ok(())
     }

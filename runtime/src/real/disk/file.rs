@@ -55,13 +55,26 @@ impl File {
     pub(crate) async fn read_at(&self, position: u64, count: usize) -> io::Result<ReadBlock> {
         let skip = (position % BLOCK_BYTES as u64) as usize;
         let wanted = skip.saturating_add(count);
-        // Nobody else has the chunk until it is filled.
         let chunk = Chunk::new(&self.world.0.pool, self.bounded(position, wanted)?);
         let whole = chunk.capacity().min(round_up_to_block(wanted));
-        let mut filled = 0;
+        let chunk = self.read_on(chunk, position - skip as u64, whole).await?;
+        let end = chunk.len().min(wanted);
+        Ok(chunk.slice(skip.min(end)..end).into())
+    }
+
+    /// Appends whole blocks. If this is dropped half way the chunk goes with it: nobody sees what the kernel still writes.
+    pub(crate) async fn read_on(
+        &self,
+        chunk: Chunk,
+        position: u64,
+        count: usize,
+    ) -> io::Result<Chunk> {
+        assert!(!chunk.is_shared(), "nobody else appends while the kernel does");
+        let (before, whole) = (chunk.len(), chunk.len() + count);
+        let mut filled = before;
         while filled < whole {
             let range = filled..whole.min(filled + READ_BYTES_MAX);
-            let at = position - skip as u64 + filled as u64;
+            let at = position + (filled - before) as u64;
             let asked = range.len();
             let got = self.world.0.kernel.read(&self.descriptor, &chunk, range, at).await?;
             filled += got;
@@ -70,10 +83,9 @@ impl File {
                 break;
             }
         }
-        // SAFETY: the kernel has written the first `filled` bytes, and is done.
+        // SAFETY: the kernel has written the bytes from `before` to `filled`, and is done.
         unsafe { chunk.publish_read(filled) };
-        let end = filled.min(wanted);
-        Ok(chunk.slice(skip.min(end)..end).into())
+        Ok(chunk)
     }
 
     /// How much memory a read of `wanted` bytes needs. A caller may ask for more than there is.

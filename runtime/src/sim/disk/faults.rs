@@ -66,6 +66,8 @@ pub struct DiskFaults {
     pub sync: Latency,
     /// Time of everything else.
     pub name: Latency,
+    /// On top of their time, reads and writes stand in one line that moves so fast; in none if `None`.
+    pub bytes_per_second: Option<u32>,
     /// An operation takes `outlier_time` longer.
     pub outlier: f64,
     /// See `outlier`.
@@ -93,6 +95,7 @@ impl Default for DiskFaults {
             write: Latency::micros(20, 60),
             sync: Latency::micros(30, 200),
             name: Latency::micros(20, 100),
+            bytes_per_second: None,
             outlier: 0.0,
             outlier_time: Duration::from_secs(60),
             halt_after_ops: None,

@@ -46,6 +46,7 @@ impl File {
     }
 
     pub(crate) async fn read_at(&self, position: u64, count: usize) -> io::Result<ReadBlock> {
+        self.disk.carry(&self.world, count).await;
         self.disk.begin(&self.world, DiskOp::Read, &self.path).await?;
         if self.disk.strikes(&self.path, |faults| faults.read_error) {
             return Err(device_error(&self.path));
@@ -115,6 +116,7 @@ impl File {
             image.inode_mut(self.inode)?.submit(number, first, bytes);
             number
         };
+        self.disk.carry(&self.world, bytes.len()).await;
         self.disk.begin(&self.world, DiskOp::Write, &self.path).await?;
         let lies = self.disk.0.faults.borrow().sync_lies;
         let synchronous = synced && !lies;
