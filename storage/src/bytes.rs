@@ -60,31 +60,39 @@ impl<'a> Decoder<'a> {
 /// Puts values behind each other.
 pub(crate) trait Encode {
     fn put(&mut self, bytes: &[u8]);
+    #[inline]
     fn put_u16(&mut self, value: u16) {
         self.put(&value.to_le_bytes());
     }
+    #[inline]
     fn put_i16(&mut self, value: i16) {
         self.put(&value.to_le_bytes());
     }
+    #[inline]
     fn put_u32(&mut self, value: u32) {
         self.put(&value.to_le_bytes());
     }
+    #[inline]
     fn put_i32(&mut self, value: i32) {
         self.put(&value.to_le_bytes());
     }
+    #[inline]
     fn put_u64(&mut self, value: u64) {
         self.put(&value.to_le_bytes());
     }
+    #[inline]
     fn put_i64(&mut self, value: i64) {
         self.put(&value.to_le_bytes());
     }
     /// A count, which our own limits keep below 2^32.
+    #[inline]
     fn put_count(&mut self, count: usize) {
         self.put_u32(u32::try_from(count).expect("our own lists are far shorter than 2^32"));
     }
 }
 
 impl Encode for Vec<u8> {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }

@@ -1,10 +1,13 @@
 //! CRC-32C: seeded with where the bytes belong, and joined without reading bytes twice.
 
-use protocol::crc::{crc32c, crc32c_append};
+use protocol::crc::crc32c;
 
 /// A checksum that holds only for `journal` at `position`.
 pub(crate) fn seed(journal: &[u8; 16], position: u64) -> u32 {
-    crc32c_append(crc32c(journal), &position.to_le_bytes())
+    let mut both = [0; 24];
+    both[..16].copy_from_slice(journal);
+    both[16..].copy_from_slice(&position.to_le_bytes());
+    crc32c(&both)
 }
 
 /// The reflected Castagnoli polynomial.

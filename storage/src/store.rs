@@ -7,6 +7,7 @@
 //! ```
 
 pub(crate) mod background;
+mod catch_up;
 mod durable;
 pub(crate) mod files;
 pub(crate) mod flush;
@@ -83,6 +84,7 @@ pub(crate) struct Inner {
     pub(crate) flight: RefCell<VecDeque<Flying>>,
     pub(crate) ring: RefCell<Ring>,
     pub(crate) pace: pace::Pace,
+    pub(crate) catch_up: catch_up::CatchUp,
     pub(crate) superblock: RefCell<Superblock>,
     /// Of those who write it, one at a time.
     pub(crate) superblock_turn: Semaphore,

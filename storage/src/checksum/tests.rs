@@ -1,6 +1,7 @@
 //! Joined checksums against plain ones.
 
 use proptest::prelude::*;
+use protocol::crc::crc32c_append;
 
 use super::*;
 

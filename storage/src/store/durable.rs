@@ -21,6 +21,8 @@ pub(crate) struct Flying {
     pub(crate) since: Nanos,
     /// Where it ends in the journal.
     pub(crate) end: u64,
+    /// Of records and entries, whichever way they go.
+    pub(crate) bytes: usize,
     pub(crate) done: bool,
     pub(crate) runs: Vec<FlyingRun>,
 }
@@ -43,18 +45,18 @@ impl Inner {
 
     /// A group and all extents it names are on disk.
     pub(crate) fn group_done(self: &Rc<Self>, sequence: u64) {
-        let mut landed = Vec::new();
+        let now = self.world.now();
+        if let Some(flying) = self.flight.borrow_mut().iter_mut().find(|it| it.sequence == sequence)
         {
-            let mut flight = self.flight.borrow_mut();
-            if let Some(flying) = flight.iter_mut().find(|it| it.sequence == sequence) {
-                flying.done = true;
-                let took = self.world.now().since(flying.since);
-                self.group_took.set(took);
-                add(&self.counters.group_nanos, took.as_nanos() as u64);
-            }
-            while flight.front().is_some_and(|it| it.done) {
-                landed.extend(flight.pop_front());
-            }
+            flying.done = true;
+            let took = now.since(flying.since);
+            self.catch_up.group_landed(now, flying.bytes);
+            self.group_took.set(took);
+            add(&self.counters.group_nanos, took.as_nanos() as u64);
+        }
+        let mut landed = Vec::new();
+        while let Some(flying) = self.flight.borrow_mut().pop_front_if(|it| it.done) {
+            landed.push(flying);
         }
         let Some(last) = landed.last() else { return };
         let follows = last.sequence == self.durable_sequence.get() + landed.len() as u64;
@@ -66,7 +68,9 @@ impl Inner {
         }
         self.wake_waiting(self.durable_sequence.get());
         self.landed.notify_all();
-        self.wake_writer.notify_one();
+        if self.gathers.borrow().front().is_some() {
+            self.wake_writer.notify_one();
+        }
         self.mark_idle();
     }
 

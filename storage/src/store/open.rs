@@ -19,6 +19,7 @@ use crate::journal::superblock::{Anchor, BadPage, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, RING_SLOTS_MAX, SUPERBLOCK_COPIES};
 use crate::log::disk::ReadCache;
 use crate::manifest::{Manifest, manifest_path};
+use crate::store::catch_up::CatchUp;
 use crate::store::files::{OpenFiles, Paths};
 use crate::store::gather::Gathers;
 use crate::store::pace::Pace;
@@ -386,6 +387,7 @@ fn make_inner(
         flight: RefCell::default(),
         ring: RefCell::new(ring),
         pace: Pace::new(started),
+        catch_up: CatchUp::new(),
         superblock: RefCell::new(superblock),
         superblock_turn: Semaphore::new(1),
         incarnation: Cell::new(superblock.incarnation),

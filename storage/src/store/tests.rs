@@ -17,6 +17,7 @@ use crate::{
 
 mod again;
 mod ahead;
+mod catch_up;
 mod flusher;
 mod index;
 mod journal;
@@ -192,7 +193,8 @@ fn a_log_of_one_record_is_verified_although_more_may_come() {
 
 #[test]
 fn a_log_that_begins_anew_while_it_is_read_is_there_after_a_crash() {
-    for seed in 0..200 {
+    let seeds = if std::env::var_os("CORELOG_QUICK").is_some() { 50 } else { 200 };
+    for seed in 0..seeds {
         let sim = Sim::new(seed);
         let restart = || {
             sim.kill(NodeId(0));

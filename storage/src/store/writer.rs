@@ -39,6 +39,8 @@ struct Direct {
 struct Built {
     chunk: Chunk,
     payload_bytes: usize,
+    /// With those that go straight to segments.
+    all_bytes: usize,
     previous_count: u32,
     entry_count: u32,
     rows: Vec<TableRow>,
@@ -145,6 +147,7 @@ fn build(inner: &Rc<Inner>, gather: Gather) -> Built {
     let mut built = Built {
         chunk: inner.world.chunk(GROUP_HEADER_BYTES + front.len() + gather.bytes + 512),
         payload_bytes: 0,
+        all_bytes: gather.bytes,
         previous_count: rows_before.len() as u32,
         entry_count: 0,
         rows: Vec::with_capacity(items),
@@ -331,6 +334,7 @@ fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, seque
         sequence,
         since: inner.world.now(),
         end: header.end(),
+        bytes: built.all_bytes,
         done: false,
         runs: built.runs,
     });

@@ -57,7 +57,7 @@ fn what_was_replayed_is_written_and_let_go() {
         // All of it fits the cache: nothing else would let go of it.
         let config = StoreConfig { cache_bytes: 256 << 10, ..config() };
         let (store, report) = Store::open(world.clone(), config).await.unwrap();
-        assert!(report.groups > 100, "{report}");
+        assert!(report.groups >= 20, "{report}");
         let stats = store.stats();
         assert!(stats.unflushed_bytes > 0 && stats.cached_bytes < 256 << 10, "{stats:?}");
         world.sleep(Duration::from_secs(3)).await;
@@ -68,5 +68,14 @@ fn what_was_replayed_is_written_and_let_go() {
         append(&store, &log, 100).await;
         assert_eq!(read_all(&log).await, (201, Vec::new()));
     };
-    scene(|world| some_batches(world, 200), |_| (), check);
+    let fill = async |world: World| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        // Few groups: none of the ring's files is released, and all are replayed.
+        for _ in 0..20 {
+            let last = (0..10).map(|_| append_soon(&log, 500)).max().unwrap();
+            store.durable(last).await.unwrap();
+        }
+    };
+    scene(fill, |_| (), check);
 }

@@ -1,0 +1,84 @@
+//! Readers that are far behind and those who append, on one device.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use runtime::TaskClass;
+
+use super::*;
+
+const READERS: i32 = 10;
+const BYTES_PER_SECOND: u32 = 500_000_000;
+
+/// Readers go through a log each, again and again, while batches of so many bytes are appended with a pause between them. Gives
+/// the slowest append, and which part of what the device can move was read.
+fn beside_readers(latency: Duration, bytes: usize, pause: Duration) -> (Duration, f64) {
+    let latency = Latency { least: latency, spread: latency / 4 };
+    let faults = DiskFaults {
+        read: latency,
+        write: latency,
+        bytes_per_second: Some(BYTES_PER_SECOND),
+        ..DiskFaults::instant()
+    };
+    let fill = async |world: World| {
+        let (store, _) = open(&world).await;
+        for index in 0..READERS {
+            let log = create(&store, index).await;
+            for _ in 0..3 {
+                append(&store, &log, 1_000_000).await;
+            }
+        }
+        store.flush().await.unwrap();
+        store.close().await.unwrap();
+    };
+    let read = async move |world: World| {
+        let (store, _) = open(&world).await;
+        let busy = create(&store, READERS).await;
+        append(&store, &busy, bytes).await;
+        let (began, reading) = (world.now(), Rc::new(Cell::new(READERS)));
+        for index in 0..READERS {
+            let (log, reading) = (store.log(partition(index)).unwrap(), Rc::clone(&reading));
+            world.spawn(TaskClass::Serve, async move {
+                let end = log.log_end_offset();
+                let limit = ReadLimit { max_bytes: 1 << 20, end, at_least_one: true };
+                for turn in 0..9 {
+                    let read = log.read(Offset::new(turn % 3).unwrap(), limit).await.unwrap();
+                    assert!(read.bytes > 1_000_000);
+                }
+                reading.set(reading.get() - 1);
+            });
+        }
+        let mut slowest = Duration::ZERO;
+        while reading.get() > 0 {
+            world.sleep(pause).await;
+            let asked = world.now();
+            append(&store, &busy, bytes).await;
+            slowest = slowest.max(world.now().since(asked));
+        }
+        let could = world.now().since(began).as_secs_f64() * f64::from(BYTES_PER_SECOND);
+        (slowest, store.stats().read_bytes as f64 / could)
+    };
+    scene(fill, |disk| disk.set_faults(faults), read)
+}
+
+/// Their ten megabytes take 20 ms.
+#[test]
+fn an_append_waits_for_a_piece_and_not_for_all_readers() {
+    let (slowest, read) = beside_readers(Duration::from_micros(50), 100, Duration::from_millis(1));
+    assert!(slowest < Duration::from_micros(1_500) && read > 0.6, "{slowest:?}, {read}");
+}
+
+/// The smallest pieces would use a tenth of it.
+#[test]
+fn a_device_that_is_slow_to_answer_gets_large_pieces() {
+    let (slowest, read) = beside_readers(Duration::from_millis(1), 100, Duration::from_millis(5));
+    assert!(slowest < Duration::from_millis(5) && read > 0.35, "{slowest:?}, {read}");
+}
+
+/// A smallest piece for each group would be a sixteenth.
+#[test]
+fn readers_keep_their_share_of_a_device_that_appends_would_fill() {
+    let (_, read) = beside_readers(Duration::from_micros(50), 1_000_000, Duration::ZERO);
+    assert!(read > 0.4, "{read}");
+}
