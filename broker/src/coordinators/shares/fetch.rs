@@ -423,8 +423,12 @@ fn opening(shard: &Shard, group: &Arc<str>, (id, seen): Awaited) -> Vec<LocalFut
     // One that is gone is news.
     let Some(share) = shard.shares.known(&key) else { return vec![Box::pin(async {})] };
     let partition = Rc::clone(&share.partition);
+    let settings = share.settings(shard);
+    let is_of_use = move |window: &Window| {
+        seen.end.is_none_or(|end| window.next(&settings.rules).is_none_or(|next| next < end))
+    };
     let mut news: Vec<LocalFuture<()>> =
-        vec![Box::pin(async move { share.on_opening(seen.openings).await })];
+        vec![Box::pin(async move { share.on_opening(seen.openings, is_of_use).await })];
     if let Some(end) = seen.end {
         news.push(Box::pin(async move {
             if seen.committed {

@@ -292,11 +292,12 @@ impl SharePartition {
     }
 
     /// Waits until there may be more to hand out than when the window had opened so often, or the state must be read again.
-    pub(crate) async fn on_opening(&self, seen: u64) {
+    /// `is_of_use` spares members that wait for new records a look at each acknowledgement of others.
+    pub(crate) async fn on_opening(&self, seen: u64, is_of_use: impl Fn(&Window) -> bool) {
         loop {
             let changed = self.changed.notified();
             match &*self.phase.borrow() {
-                Phase::Serving(window) if window.openings() == seen => {}
+                Phase::Serving(window) if window.openings() == seen || !is_of_use(window) => {}
                 Phase::Loading => {}
                 Phase::Serving(_) | Phase::Over(_) => return,
             }
