@@ -18,8 +18,8 @@ pub(crate) trait AppendReply {
 pub(crate) enum Pending {
     /// The answer itself; taken once.
     Ready(Answer),
-    /// Batches that have their offsets and wait to be durable.
-    Append { appending: Appending, reply: Box<dyn AppendReply> },
+    /// Batches that have their offsets and wait to be durable. Boxed: what is owed is moved a dozen times on its way.
+    Append { appending: Box<Appending>, reply: Box<dyn AppendReply> },
     /// Anything else that has its place in the order of things and waits to be durable.
     Later(Later),
 }

@@ -172,7 +172,10 @@ fn append(
         return Handled::Silent;
     }
     let reply = Reply { topics, held_back_ms, request: request.without_body() };
-    Handled::Owe(Pending::Append { appending, reply: Box::new(reply) }, Stage::ProduceTotal)
+    Handled::Owe(
+        Pending::Append { appending: Box::new(appending), reply: Box::new(reply) },
+        Stage::ProduceTotal,
+    )
 }
 
 fn append_topic(

@@ -64,7 +64,10 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     }
     let correlation = request.frame.correlation();
     let reply = Reply { shard: Rc::clone(shard), correlation, partitions };
-    Ok(Handled::Owe(Pending::Append { appending, reply: Box::new(reply) }, Stage::ProduceTotal))
+    Ok(Handled::Owe(
+        Pending::Append { appending: Box::new(appending), reply: Box::new(reply) },
+        Stage::ProduceTotal,
+    ))
 }
 
 /// What is wrong with each entry, as far as the transaction of `id` is concerned.
