@@ -290,6 +290,7 @@ fn schedules() -> RangeInclusive<u64> {
             None => 1..=number(&text),
         },
         Err(_) if std::env::var_os("CORELOG_LONG").is_some() => 1..=5_000,
+        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..=10,
         Err(_) => 1..=100,
     }
 }

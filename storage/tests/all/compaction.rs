@@ -511,6 +511,7 @@ fn the_newest_record_of_each_key_survives_every_crash() {
             seed..seed + 1
         }
         Err(_) if std::env::var_os("CORELOG_LONG").is_some() => 1..10_000,
+        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..12,
         Err(_) => 1..60,
     };
     let (mut acked, mut removed, mut compactions) = (0, 0, 0);
@@ -619,7 +620,8 @@ fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
 
 #[test]
 fn a_crash_at_any_point_of_a_pass_leaves_the_old_or_the_new() {
-    for how in 0..4 {
+    let ways = if std::env::var_os("CORELOG_QUICK").is_some() { 1..2 } else { 0..4 };
+    for how in ways {
         let (mut point, mut swaps) = (0, Swaps::default());
         loop {
             point += 1;

@@ -59,6 +59,7 @@ fn images() -> u64 {
     match std::env::var("CORELOG_IMAGES") {
         Ok(text) => text.parse().expect("CORELOG_IMAGES is a number"),
         Err(_) if std::env::var_os("CORELOG_LONG").is_some() => 100_000,
+        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1_500,
         Err(_) => 5_000,
     }
 }

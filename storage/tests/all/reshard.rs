@@ -74,6 +74,7 @@ fn acknowledged_records_survive_every_crash_while_the_number_of_shards_changes()
             let seed = seed.parse().expect("CORELOG_SEED is a number");
             seed..=seed
         }
+        Err(_) if std::env::var_os("CORELOG_QUICK").is_some() => 1..=LIVES / 5,
         Err(_) => 1..=LIVES,
     };
     let (mut acked, mut changes, mut cut_short) = (0, 0, 0);
