@@ -1,5 +1,5 @@
 //! Writes the seeds of the Kafka targets: each message with every field set, in its oldest, first flexible and newest
-//! version. Run it with `ci/fuzz --seeds` after a change of the messages or of their order.
+//! version. Run it with `ci/fuzz --seeds` after a change of the messages.
 
 use protocol::kafka::{AnyRequest, AnyResponse, Api, RequestHeader};
 use protocol::sample::Sampler;
@@ -9,16 +9,16 @@ fn main() -> std::io::Result<()> {
     for target in ["frame", "request", "response", "fetch_head"] {
         std::fs::create_dir_all(root.join(target))?;
     }
-    for (choice, (api, version)) in fuzz::versions().enumerate() {
+    for (api, version) in fuzz::versions() {
         let served = api.served();
         let wanted = [*served.start(), *served.end(), api.first_flexible()];
-        let choice = u8::try_from(choice).expect("fewer than 256 versions in all");
+        let choice = [api.key(), version.number].map(|it| u8::try_from(it).expect("below 256"));
         let name = format!("{}_v{}", api.name(), version.number);
-        let mut request = vec![choice];
+        let mut request = choice.to_vec();
         AnyRequest::sample(api, &mut Sampler::new(true, false), version)
             .encode(&mut request, version)
             .expect("a sample fits its version");
-        let mut response = vec![choice];
+        let mut response = choice.to_vec();
         AnyResponse::sample(api, &mut Sampler::new(true, false), version)
             .encode(&mut response, version)
             .expect("a sample fits its version");
@@ -27,14 +27,14 @@ fn main() -> std::io::Result<()> {
             std::fs::write(root.join("response").join(&name), &response)?;
         }
         if api == Api::Fetch && wanted.contains(&version.number) {
-            response[0] = u8::try_from(version.number - served.start()).expect("a small number");
-            std::fs::write(root.join("fetch_head").join(&name), &response)?;
+            response[1] = u8::try_from(version.number - served.start()).expect("a small number");
+            std::fs::write(root.join("fetch_head").join(&name), &response[1..])?;
         }
         if api == Api::ApiVersions && version.flexible {
             let header = RequestHeader { api, version, correlation_id: 1, client_id: Some("seed") };
             let mut frame = Vec::new();
             header.encode(&mut frame).expect("a short header");
-            frame.extend_from_slice(&request[1..]);
+            frame.extend_from_slice(&request[2..]);
             std::fs::write(
                 root.join("request").join(format!("header_v{}", version.number)),
                 &frame,

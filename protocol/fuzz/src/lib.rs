@@ -70,10 +70,10 @@ pub fn versions() -> impl Iterator<Item = (Api, Version)> {
     })
 }
 
-/// Takes the first byte of an input as the choice of an API and a version.
+/// Takes the first two bytes of an input as an API's key and a version: seeds stay what they are when APIs are added.
 pub fn choose(input: &[u8]) -> Option<(Api, Version, &[u8])> {
-    let (&choice, body) = input.split_first()?;
-    let count = versions().count();
-    let (api, version) = versions().nth(usize::from(choice) % count)?;
-    Some((api, version, body))
+    let (&[key, number], body) = input.split_first_chunk()?;
+    let api = *Api::ALL.iter().find(|api| api.key() == i16::from(key))?;
+    let number = i16::from(number).clamp(*api.served().start(), *api.served().end());
+    Some((api, api.version(number)?, body))
 }
