@@ -9,10 +9,11 @@
 use std::cell::Cell;
 use std::io;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
-use runtime::sync::Semaphore;
-use runtime::{File, Nanos, ReadBlock};
+use runtime::sync::{Semaphore, oneshot};
+use runtime::{File, Nanos, ReadBlock, TaskClass};
 
 use crate::limits::{BLOCK_BYTES, round_down, round_up};
 use crate::store::Inner;
@@ -84,8 +85,8 @@ impl CatchUp {
 impl Inner {
     /// Reads bytes of a segment, fewer only at the file's end, without being in the journal's way.
     pub(crate) async fn read_between_groups(
-        &self,
-        file: &File,
+        self: &Rc<Self>,
+        file: Rc<File>,
         range: Range<u32>,
     ) -> io::Result<ReadBlock> {
         let reads = &self.catch_up;
@@ -93,6 +94,18 @@ impl Inner {
         if !lately && self.flight.borrow().is_empty() {
             return file.read_at(range.start.into(), range.len()).await;
         }
+        // In a task of its own. The caller's may be one in the background, or wait for a peer that does not read, and all
+        // who stand behind it in line would wait as long.
+        let (store, (sender, receiver)) = (Rc::clone(self), oneshot());
+        self.world.spawn(TaskClass::Serve, async move {
+            // The caller may have left.
+            drop(sender.send(store.read_in_pieces(&file, range).await));
+        });
+        receiver.await.unwrap_or(Err(io::ErrorKind::Interrupted.into()))
+    }
+
+    async fn read_in_pieces(&self, file: &File, range: Range<u32>) -> io::Result<ReadBlock> {
+        let reads = &self.catch_up;
         let blocks = round_down(range.start)..round_up(range.end);
         let shares =
             blocks.len() as u64 * SHARES / u64::from(reads.window.get().max(self.readers_due()));

@@ -1,7 +1,9 @@
 //! Readers that are far behind and those who append, on one device.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use runtime::TaskClass;
@@ -81,4 +83,21 @@ fn a_device_that_is_slow_to_answer_gets_large_pieces() {
 fn readers_keep_their_share_of_a_device_that_appends_would_fill() {
     let (_, read) = beside_readers(Duration::from_micros(50), 1_000_000, Duration::ZERO);
     assert!(read > 0.4, "{read}");
+}
+
+/// As the answer to a follower that does not take the one before.
+#[test]
+fn a_read_that_nobody_attends_to_holds_no_other_up() {
+    let read = Sim::new(1).run(async |world| {
+        let (store, _) = open(&world).await;
+        let log = create(&store, 0).await;
+        append(&store, &log, 500_000).await;
+        store.flush().await.unwrap();
+        append(&store, &log, 100).await;
+        let mut left_alone = pin!(log.load(&store.0, 0, 0..400_000));
+        assert!(left_alone.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let other = world.timeout(Duration::from_secs(1), log.load(&store.0, 0, 0..400_000));
+        other.await.expect("it is not held up").unwrap().len()
+    });
+    assert_eq!(read.unwrap(), 400_000);
 }
