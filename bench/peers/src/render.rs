@@ -28,13 +28,14 @@ pub(crate) fn kept_pairs(runs: &[RunRow]) -> Vec<usize> {
         .collect()
 }
 
-/// Every pair that has both halves: Corelog, and whom the workload is about.
+/// Every pair that has both halves: Corelog, and whom the workload is about; itself, if it is about nobody else.
 fn pairs(runs: &[RunRow]) -> impl Iterator<Item = (usize, &RunRow, &RunRow)> {
     let aside = [System::Corelog, System::Floor, System::Nats, System::Device];
     let other = runs.iter().map(|run| run.system).filter(|system| !aside.contains(system)).min();
+    let other = other.unwrap_or(System::Corelog);
     let of = |pair, system| runs.iter().find(move |run| run.pair == pair && run.system == system);
     let count = runs.iter().map(|run| run.pair + 1).max().unwrap_or(0);
-    (0..count).filter_map(move |pair| Some((pair, of(pair, System::Corelog)?, of(pair, other?)?)))
+    (0..count).filter_map(move |pair| Some((pair, of(pair, System::Corelog)?, of(pair, other)?)))
 }
 
 /// The result of every figure of a workload that its runs tell of.

@@ -63,6 +63,15 @@ fn the_control_is_of_the_same_system_next_to_itself() {
 }
 
 #[test]
+fn a_workload_without_another_side_has_a_result() {
+    let workload = plan::chosen(&["steady-100m".to_owned()], false).unwrap().remove(0);
+    let runs: Vec<RunRow> =
+        (0..8).map(|at| run(at, at, System::Corelog, &[("cost_per_full_speed", 1.5)])).collect();
+    let results = results(&workload, &runs, false);
+    assert_eq!((results.len(), results[0].verdict.as_str()), (1, "missed"));
+}
+
+#[test]
 fn pairs_on_a_busy_machine_are_left_out() {
     let mut runs = eight_pairs();
     for run in &mut runs {
