@@ -198,8 +198,7 @@ UNSERVED = [
     ("what brokers ask each other about share groups is not offered to clients", """
         InitializeShareGroupState(83) ReadShareGroupState(84) WriteShareGroupState(85) DeleteShareGroupState(86)
         ReadShareGroupStateSummary(87)"""),
-    ("no streams groups",
-     "StreamsGroupHeartbeat(88) StreamsGroupDescribe(89) StreamsGroupTopologyDescriptionUpdate(93)"),
+    ("descriptions of topologies are not kept", "StreamsGroupTopologyDescriptionUpdate(93)"),
 ]
 for reason, names in UNSERVED:
     for name in map(re.escape, names.split()):
@@ -207,10 +206,9 @@ for reason, names in UNSERVED:
                   ("kafka-broker-api-versions", rf"\+ {name}: UNSUPPORTED,?", reason)]
 
 # Features that only Kafka has, and what its tool says when it is to raise all of them.
-FEATURES = "Corelog agrees on features of its own formats; of Kafka's it has group.version, transaction.version and share.version"
+FEATURES = "Corelog agrees on features of its own formats; of Kafka's it has group.version, transaction.version, share.version and streams.version"
 KNOWN += [("kafka-features describe", rf"- Feature: {name} .*", FEATURES)
-          for name in (r"eligible\.leader\.replicas\.version", r"kraft\.version", r"metadata\.version",
-                       r"streams\.version")]
+          for name in (r"eligible\.leader\.replicas\.version", r"kraft\.version", r"metadata\.version")]
 KNOWN += [("kafka-features describe", r"\+ Feature: corelog\.version .*", FEATURES)]
 KNOWN += [("kafka-features upgrade --release-version 4.4", line, FEATURES)
           for line in ("- exit code 0", r"- \S+ was upgraded to \d+\.", r"\+ exit code 1",
