@@ -42,10 +42,14 @@ impl Campaign {
             println!("{:<4} | {crashes:>7} | {planted:>7}", format!("{rule:?}"));
         }
         assert!(self.acked > self.images, "the crashes came before anything was acknowledged");
-        for rule in Rule::ALL.into_iter().filter(|rule| *rule != Rule::R24) {
-            let count = self.rules[rule as usize] + self.planted_rules[rule as usize];
-            assert!(count > 0, "{rule:?} was never met");
-        }
+        assert_eq!(self.unmet(), None, "a rule was never met");
+    }
+
+    /// A rule that should have been met by now. R5 takes thousands of images, and has a test of its own.
+    fn unmet(&self) -> Option<Rule> {
+        let is_due = |rule: &Rule| *rule != Rule::R24 && (*rule != Rule::R5 || images() >= 5_000);
+        let count = |rule: Rule| self.rules[rule as usize] + self.planted_rules[rule as usize];
+        Rule::ALL.into_iter().filter(is_due).find(|rule| count(*rule) == 0)
     }
 }
 
@@ -79,7 +83,7 @@ fn acknowledged_records_survive_every_crash() {
     }
     seeds.reverse();
     let mut fresh = 0;
-    while campaign.images < wanted {
+    while campaign.images < wanted || campaign.images < 4 * wanted && campaign.unmet().is_some() {
         let seed = seeds.pop().unwrap_or_else(|| {
             fresh += 1;
             fresh
