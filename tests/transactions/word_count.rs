@@ -36,6 +36,8 @@ pub(crate) struct WordCount {
     words: usize,
     /// Roughly how many it has counted: some of them perhaps in vain, or twice.
     counted: usize,
+    /// Processes that were started. Each tells of whole hundreds only.
+    launched: usize,
     read_at: Option<Instant>,
     pub(crate) is_done: bool,
 }
@@ -82,6 +84,7 @@ impl WordCount {
             running: Vec::new(),
             words,
             counted: 0,
+            launched: 0,
             read_at: None,
             is_done: false,
         };
@@ -92,7 +95,8 @@ impl WordCount {
         Ok(counting)
     }
 
-    fn launch(&self, number: usize) -> io::Result<(Child, Receiver<String>)> {
+    fn launch(&mut self, number: usize) -> io::Result<(Child, Receiver<String>)> {
+        self.launched += 1;
         let state = self.dir.join(number.to_string());
         let (state, protocol) = (state.to_string_lossy(), self.protocol);
         let (id, to) = (format!("word-count-{protocol}"), Self::counts(protocol));
@@ -128,7 +132,8 @@ impl WordCount {
             }
         }
         let is_time = self.read_at.is_none_or(|before| before.elapsed() > READ_AGAIN);
-        if may_read && !self.is_done && self.counted + 100 > self.words && is_time {
+        let may_be_done = self.counted + 100 * self.launched >= self.words;
+        if may_read && !self.is_done && may_be_done && is_time {
             let topic = Self::counts(self.protocol);
             let counts = read(&self.reader, &self.bootstrap, &topic, &self.dir.join("log"))?;
             self.is_done = judge(&counts)? >= self.words;
