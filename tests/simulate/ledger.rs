@@ -110,6 +110,10 @@ impl Ledger {
                         Err(_) => world.sleep(PAUSE).await,
                     }
                 };
+                // A leader that was cut off and replaced may still answer, with the end that it knew.
+                let acknowledged = self.acknowledged_end(partition);
+                tracing::info!(partition, end, acknowledged, "the ledger is drained");
+                let end = end.max(acknowledged);
                 let position = || consumer.position(LEDGER, partition).unwrap_or(0);
                 let deadline = world.now() + PATIENCE;
                 while position() < end && world.now() < deadline {
@@ -127,6 +131,17 @@ impl Ledger {
             }
         }
         self.history.take()
+    }
+
+    /// The offset behind the last record of a partition that was acknowledged.
+    fn acknowledged_end(&self, partition: i32) -> i64 {
+        let (name, mut end) = (name_of(partition), 0);
+        for entry in self.history.borrow().iter() {
+            let Entry::Transaction(transaction) = entry else { continue };
+            let offsets = transaction.r.iter().filter(|it| it.p == name).filter_map(|it| it.offset);
+            end = offsets.fold(end, |end, offset| end.max(offset.cast_signed() + 1));
+        }
+        end
     }
 }
 
