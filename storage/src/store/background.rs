@@ -261,7 +261,7 @@ impl Inner {
         let options = OpenOptions { create: true, write: true, synchronous: true };
         let file = self.disk.open(&path, options).await?;
         file.allocate(file_bytes).await?;
-        self.zero_spread(&file, file_bytes).await?;
+        file.zero(0..file_bytes).await?;
         init::mark_unused(&self.world, &file).await?;
         file.sync().await?;
         self.disk.sync_dir(&self.paths.shard).await?;

@@ -27,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 pub(crate) struct Pace {
     /// Of those who write in pieces, one at a time.
     turn: Semaphore,
-    /// From one whole piece to the next. `None`: as fast as it goes.
+    /// After each whole piece. `None`: as fast as it goes.
     pause: Cell<Option<Duration>>,
     /// When the last pass began, and the newest generation of the ring then.
     began: Cell<Nanos>,
@@ -68,32 +68,18 @@ impl Inner {
         self.pace.begin(self.world.now(), newest, (files, ring.file_bytes));
     }
 
-    /// How long from the beginning of one piece to that of the next; `None` if there is no time for pieces.
+    /// How long to pause after each piece; `None` if there is no time for pieces.
     fn pause(&self) -> Option<Duration> {
         let pause = self.pace.pause.get()?;
         let newest = self.ring.borrow().live.back().map_or(0, |it| it.number);
         let is_late = newest >= self.pace.newest.get() + self.pace.releases.get();
-        // The last free file is kept for checkpoints.
-        let is_urgent = is_late && self.ring.borrow().free.len() < 2;
         let is_full = self.unflushed.get() > self.config.unflushed_bytes / 8 * 7;
         let waiting = [&self.landed, &self.released, &self.room].iter().any(|it| it.waiting() > 0);
-        if is_urgent || is_full || waiting || self.refuses() || self.release_all.get() {
+        if is_late || is_full || waiting || self.refuses() || self.release_all.get() {
             self.pace.pause.set(None);
             return None;
         }
-        Some(if is_late { Duration::ZERO } else { pause })
-    }
-
-    /// Fills a new file of the ring with zeros, in pieces as long as the ring is small and has room.
-    pub(crate) async fn zero_spread(&self, file: &File, bytes: u64) -> io::Result<()> {
-        let mut at = 0;
-        while at < bytes {
-            let has_time = self.ring.borrow().is_small() && self.released.waiting() == 0;
-            let end = if has_time { bytes.min(at + PIECE_BYTES as u64) } else { bytes };
-            file.zero(at..end).await?;
-            at = end;
-        }
-        Ok(())
+        Some(pause)
     }
 
     /// Writes part of a chunk to a segment, in pieces while there is time.
@@ -116,12 +102,9 @@ impl Inner {
                 // There is no time any more, for nobody who waited.
                 continue;
             }
-            let began = self.world.now();
             unless_short(file.write_chunk(chunk, at..end, place).await)?;
             if let Some(pause) = self.pause() {
-                // Or a busy device would make the flusher late, and then get all the rest at once.
-                let next = began + pause.mul_f64((end - at) as f64 / PIECE_BYTES as f64);
-                self.world.sleep_until(next).await;
+                self.world.sleep(pause.mul_f64((end - at) as f64 / PIECE_BYTES as f64)).await;
             }
             drop(turn);
             at = end;

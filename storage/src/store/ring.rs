@@ -122,11 +122,6 @@ impl Ring {
         }
     }
 
-    /// Whether it has fewer files than any ring may have.
-    pub(crate) fn is_small(&self) -> bool {
-        self.slots() < SMALL_SLOTS
-    }
-
     /// Whether the ring should and may grow, with so many logs that share it.
     pub(crate) fn wants_growth(&self, busy: usize) -> bool {
         self.may_grow(busy) && self.free.len() < self.slots() / 2
@@ -135,7 +130,7 @@ impl Ring {
     /// Whether it is still smaller than so many logs are worth: the more of them there are, the
     /// longer a lap must be for each to gather enough for a write of its own.
     pub(crate) fn may_grow(&self, busy: usize) -> bool {
-        let small = self.is_small() || self.bytes() < busy as u64 * LAP_BYTES;
+        let small = self.slots() < SMALL_SLOTS || self.bytes() < busy as u64 * LAP_BYTES;
         small && self.slots() < self.slots_wanted
     }
 }
