@@ -64,11 +64,11 @@ fn beside_readers(latency: Duration, bytes: usize, pause: Duration) -> (Duration
     scene(fill, |disk| disk.set_faults(faults), read)
 }
 
-/// Their ten megabytes take 20 ms.
+/// Their ten megabytes take 20 ms, and a smallest piece of each 1.3 ms.
 #[test]
 fn an_append_waits_for_a_piece_and_not_for_all_readers() {
     let (slowest, read) = beside_readers(Duration::from_micros(50), 100, Duration::from_millis(1));
-    assert!(slowest < Duration::from_micros(1_500) && read > 0.6, "{slowest:?}, {read}");
+    assert!(slowest < Duration::from_micros(800) && read > 0.6, "{slowest:?}, {read}");
 }
 
 /// The smallest pieces would use a tenth of it.
