@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_lite::future::or;
 use protocol::formats;
 use runtime::sync::Gate;
-use runtime::{ListenOptions, ShardsConfig, TaskClass, World, run_shards};
+use runtime::{ListenOptions, Listener, ShardsConfig, TaskClass, World, run_shards};
 
 use crate::bootstrap;
 use crate::config::{CoordinatorConfig, StartError};
@@ -24,6 +24,9 @@ use crate::serve::Server;
 /// How long a controller that stops lets another one take over.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(10);
+/// How long a port that is in use is asked for again, and how often.
+const PORT_PATIENCE: Duration = Duration::from_secs(5);
+const PORT_PAUSE: Duration = Duration::from_millis(10);
 
 /// What a coordinator says while it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +107,20 @@ enum End {
     Forgotten,
 }
 
+/// The listener of a process that was killed outlives it, until the kernel has taken its io_uring apart.
+async fn listen(world: &World, address: SocketAddr) -> Result<Listener, StartError> {
+    let deadline = world.now() + PORT_PATIENCE;
+    loop {
+        let options = ListenOptions { keepalive: Some(KEEPALIVE), ..ListenOptions::default() };
+        match world.listen(address, options).await {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && world.now() < deadline => {
+                world.sleep(PORT_PAUSE).await;
+            }
+            bound => return bound.map_err(|error| StartError::Listen { address, error }),
+        }
+    }
+}
+
 /// Serves as the disk that the directory is now.
 async fn serve_disk(
     world: &World,
@@ -114,9 +131,7 @@ async fn serve_disk(
         return Err(StartError::NotNamed { id: config.id, quorum: config.quorum.to_string() });
     };
     let mut directory = Directory::take(world, config).await?;
-    let listen = |error| StartError::Listen { address: config.listen, error };
-    let options = ListenOptions { keepalive: Some(KEEPALIVE), ..ListenOptions::default() };
-    let listener = Rc::new(world.listen(config.listen, options).await.map_err(listen)?);
+    let listener = Rc::new(listen(world, config.listen).await?);
     let address = with_port(named, listener.local_addr().port());
     let me = Rc::new(Me {
         id: config.id,

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -246,6 +247,16 @@ impl Broker {
     /// When the process cannot be started.
     pub fn launch(plan: &Plan) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(&plan.log)?;
+        if plan.program.is_some() {
+            // Coordinators of older releases do not wait for the port of one that was killed.
+            let deadline = Instant::now() + STOPPED_WITHIN;
+            let is_in_use = |error: io::Error| error.kind() == io::ErrorKind::AddrInUse;
+            while TcpListener::bind(plan.host.at(plan.native)).is_err_and(is_in_use)
+                && Instant::now() < deadline
+            {
+                thread::sleep(Duration::from_millis(10));
+            }
+        }
         let mut command = plan.command()?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         let started = Instant::now();

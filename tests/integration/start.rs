@@ -286,3 +286,26 @@ fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
     cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
 }
+
+/// The kernel frees the port of a killed process some time after the process is gone.
+#[test]
+fn a_coordinator_waits_for_its_port() {
+    let Some(mut cluster) = start_cluster("coordinators-port", 1, "") else { return };
+    let coordinator = &mut cluster.coordinators[0];
+    coordinator.stop().unwrap();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let held = loop {
+        match TcpListener::bind(("127.0.0.1", coordinator.plan.native)) {
+            Ok(held) => break held,
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            std::thread::sleep(Duration::from_secs(1));
+            drop(held);
+        });
+        coordinator.start().unwrap();
+    });
+    end_cluster(cluster);
+}
