@@ -6,15 +6,16 @@ use client::{
     Admin, Cluster, ConfigChange, NewTopic, PartitionView, Peer, PeerConfig, Producer,
     ProducerConfig, Record,
 };
-use protocol::native::Frame;
 use protocol::native::cluster::{Follow, FollowAnswer};
+use protocol::native::{Frame, offsets};
+use protocol::{PartitionIndex, TopicPartition};
 use runtime::World;
 use runtime::sim::{DiskFaults, Latency, Sim};
 use tests::seeded::Seeded;
 
 use crate::attack::Attack;
 use crate::load::connect;
-use crate::machines::{Machines, Member, QUORUM, coordinators, everybody};
+use crate::machines::{Machines, Member, NATIVE, QUORUM, coordinators, everybody};
 use crate::replicas;
 
 const TOPIC: &str = "moved";
@@ -135,20 +136,22 @@ impl Stage {
         self.sim.net().heal();
     }
 
-    /// What the controller tells who has the metadata up to a version.
-    async fn follow(&self, version: i64) -> FollowAnswer {
-        let ask = Follow { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part: None };
+    async fn peer(&self, member: Member, port: u16) -> Option<Peer> {
         let config = PeerConfig {
             name: "test".into(),
             cluster_id: None,
             connect_timeout: PAUSE,
             trust: None,
         };
+        Peer::connect(&self.world, &member.address(port).to_string(), config).await.ok()
+    }
+
+    /// What the controller tells who has the metadata up to a version.
+    async fn follow(&self, version: i64) -> FollowAnswer {
+        let ask = Follow { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part: None };
         loop {
             for coordinator in coordinators() {
-                let address = coordinator.address(QUORUM).to_string();
-                let peer = Peer::connect(&self.world, &address, config.clone()).await;
-                let Ok(peer) = peer else { continue };
+                let Some(peer) = self.peer(coordinator, QUORUM).await else { continue };
                 let asked = peer.call(PATIENCE, Vec::new(), |id, encoder| ask.encode(id, encoder));
                 if let Ok(answer) = asked.await {
                     let frame = Frame::parse(&answer).expect("a frame");
@@ -221,4 +224,57 @@ fn a_replica_that_comes_back_to_another_shard_keeps_its_files() {
         let attack = Attack::new(stage.machines.clone(), stage.world.clone(), Seeded::new(1));
         replicas::compare(&attack, &stage.world).await;
     });
+}
+
+/// Whatever a leader says of the end once it is back, it is not what it knew before it was replaced.
+fn tells_no_old_end(be_away: impl Fn(&Sim, bool)) {
+    play(1, async |stage| {
+        stage.give(0, &[3]).await;
+        stage.give(0, &[3, 1, 2]).await;
+        stage.write(0, 1).await;
+        let topic = stage.admin().describe_topic(TOPIC).await.expect("it is there").id();
+        let partition = TopicPartition { topic, index: PartitionIndex::new(0).expect("the first") };
+        let entries = [offsets::Entry { partition, leader_epoch: -1, timestamp: offsets::LATEST }];
+        let ask = offsets::Request { read_committed: false, entries: &entries };
+        let peer = stage.peer(AWAY, NATIVE).await.expect("it serves");
+        let end = async || {
+            let asked = peer.call(PATIENCE, Vec::new(), |id, encoder| ask.encode(id, encoder));
+            let answer = asked.await.expect("it answers");
+            let frame = Frame::parse(&answer).expect("a frame");
+            let told = offsets::AnswerView::read(&frame).expect("an answer").outcomes().next();
+            told.filter(|it| !it.error.is_error()).map(|it| it.offset)
+        };
+        assert_eq!(end().await, Some(1));
+        // Of all that waits for it, the news come last.
+        let hear_no_news = || {
+            coordinators()
+                .for_each(|it| stage.sim.net().set_cut(it.machine(), AWAY.machine(), true));
+        };
+        be_away(&stage.sim, true);
+        hear_no_news();
+        stage.world.sleep(SLOW).await;
+        stage.write(0, 1).await;
+        be_away(&stage.sim, false);
+        hear_no_news();
+        for round in 0..200 {
+            if round == 20 {
+                stage.sim.net().heal();
+            }
+            assert_ne!(end().await, Some(1), "round {round}");
+            stage.world.sleep(PAUSE).await;
+        }
+        stage.give(0, &[3]).await;
+        stage.write(0, 1).await;
+        assert_eq!(end().await, Some(3));
+    });
+}
+
+#[test]
+fn a_leader_that_was_cut_off_and_replaced_tells_no_old_end() {
+    tells_no_old_end(|sim, is_away| sim.isolate(AWAY.machine(), is_away));
+}
+
+#[test]
+fn a_leader_that_stood_still_and_was_replaced_tells_no_old_end() {
+    tells_no_old_end(|sim, is_away| sim.set_paused(AWAY.machine(), is_away));
 }

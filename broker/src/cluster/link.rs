@@ -8,7 +8,7 @@
 //!      └──── requests ◀── Shard::decide    └──▶ their answers
 //! ```
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,19 +35,19 @@ use crate::shard::{Gone, Shard};
 use arrivals::Arrivals;
 use line::Line;
 use remembered::Remembered;
+use standing::{FENCED_AFTER, Standing};
 use tail::{News, Tail};
 
 mod arrivals;
 mod line;
 mod remembered;
+mod standing;
 mod tail;
 
 pub(crate) use line::find_cluster;
 
 /// How often the broker says that it lives. A controller that hears nothing for four of these fences it.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
-/// The controller does not give up on a broker sooner after it has sent a heartbeat; it waits for 2 s.
-const FENCED_AFTER: Duration = Duration::from_millis(1_800);
 /// How long an answer may take before another coordinator is tried.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How long the controller may keep a question for news.
@@ -84,15 +84,13 @@ pub(crate) struct Link {
     /// Every shard has applied the records below.
     applied: Cell<Offset>,
     applied_rose: Notify,
-    state: Cell<BrokerState>,
+    standing: RefCell<Standing>,
     state_changed: Notify,
     leaving: Cell<bool>,
     /// When the controller last answered a heartbeat.
     heard: Cell<Nanos>,
-    /// Nobody hears this broker, as far as it can tell.
+    /// What the shards were told last: see [`Shard::be_cut_off`].
     is_cut_off: Cell<bool>,
-    /// The process stood still for a while, and no heartbeat that was sent since has been answered.
-    stood_still: Cell<bool>,
     /// On the partitions that its clients create and delete.
     changes: Quota,
 }
@@ -117,12 +115,11 @@ impl Link {
             remembered: Remembered::read(shard).await?,
             applied: Cell::new(Offset::ZERO),
             applied_rose: Notify::new(),
-            state: Cell::new(BrokerState::Fenced),
+            standing: RefCell::new(Standing::NEW),
             state_changed: Notify::new(),
             leaving: Cell::new(false),
             heard: Cell::new(shard.world.now()),
             is_cut_off: Cell::new(false),
-            stood_still: Cell::new(false),
             changes: Quota::new(changes, quota::BURST),
         });
         let mut tail = Tail::default();
@@ -359,13 +356,15 @@ impl Link {
     pub(crate) async fn serve(self: &Rc<Self>, shard: &Rc<Shard>) {
         let (here, there) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move { here.beat(&there).await });
+        let began = shard.world.now();
         loop {
             let (changed, applied) = (self.state_changed.notified(), self.applied_rose.notified());
             // Heartbeats are answered with it, but what was decided comes sooner.
             let image = shard.view.image();
             let known = image.broker(shard.node.broker_id);
             let known = known.filter(|it| it.epoch == self.epoch.get()).map(|it| it.state);
-            if self.state.get() == BrokerState::Serving || known == Some(BrokerState::Serving) {
+            if [Some(self.standing.borrow().state), known].contains(&Some(BrokerState::Serving)) {
+                shard.replication.followers.set_counts_until(began + FENCED_AFTER);
                 return;
             }
             or(changed, applied).await;
@@ -378,17 +377,17 @@ impl Link {
         while !shard.is_stopping() {
             let sent = shard.world.now();
             match or(self.beat_once(shard), self.go_on(shard)).await {
-                Ok(state) => {
+                Ok(answer) => {
                     self.heard.set(shard.world.now());
-                    self.note_state(state);
-                    if state == BrokerState::Serving {
-                        self.stood_still.set(shard.world.now().since(sent) > FENCED_AFTER);
+                    self.note_state(answer.state, tail::version(answer.version));
+                    self.note_pause(shard, sent);
+                    if self.standing.borrow().is_in_charge() {
                         shard.replication.followers.set_counts_until(sent + FENCED_AFTER);
                     }
                 }
                 Err(ClientError::Refused { code: ErrorCode::StaleBrokerEpoch, .. }) => {
                     tracing::warn!("the controller does not know this broker any more");
-                    self.note_state(BrokerState::Fenced);
+                    self.note_state(BrokerState::Fenced, self.applied.get());
                     if let Err(error) = self.register(shard, Lost::Nothing).await {
                         tracing::error!(%error, "the controller refuses this broker");
                     }
@@ -412,10 +411,8 @@ impl Link {
         // Clients of the only broker there is cannot be sent to another.
         let has_others = shard.view.image().brokers().nth(1).is_some();
         let is_silent = has_others && shard.world.now().since(heard) > CUT_OFF_AFTER;
-        let was_cut_off = self.is_cut_off.get();
-        // Until the controller counts on it again others may lead what it remembers as its own.
-        let is_cut_off = is_silent || (was_cut_off && self.state.get() != BrokerState::Serving);
-        if is_cut_off != was_cut_off {
+        let is_cut_off = self.standing.borrow_mut().look_around(is_silent) && has_others;
+        if is_cut_off != self.is_cut_off.get() {
             if is_cut_off {
                 tracing::warn!("isolated from the cluster; redirecting clients");
             } else {
@@ -438,23 +435,18 @@ impl Link {
 
     /// While the controller is silent, because its machine has died perhaps, those who were in charge go on.
     fn go_on_alone(&self, shard: &Shard) {
-        // Whoever the controller has given up on is not in charge any more.
-        let serves = self.state.get() == BrokerState::Serving;
-        if serves && !self.stood_still.get() && !self.is_cut_off.get() {
+        if self.standing.borrow().is_in_charge() {
             let until = shard.world.now() + FENCED_AFTER;
             shard.replication.followers.set_counts_until(until);
         }
     }
 
-    /// Notices that the process stood still, if it was to wake at `due`. What it reads now may have been sent before; only the
-    /// controller knows better.
+    /// Notices that the process stood still, if it was to go on at `due`.
     fn note_pause(&self, shard: &Shard, due: Nanos) {
-        if shard.world.now().since(due) > FENCED_AFTER {
-            self.stood_still.set(true);
-        }
+        self.standing.borrow_mut().note_delay(due, shard.world.now());
     }
 
-    async fn beat_once(&self, shard: &Shard) -> Result<BrokerState, ClientError> {
+    async fn beat_once(&self, shard: &Shard) -> Result<HeartbeatAnswer, ClientError> {
         let beat = Heartbeat {
             broker: shard.node.broker_id.get(),
             epoch: self.epoch.get(),
@@ -467,11 +459,13 @@ impl Link {
         let answer = asked.await?;
         let malformed = |error: FrameError| self.requests.malformed(error.to_string());
         let frame = Frame::parse(&answer).map_err(malformed)?;
-        Ok(HeartbeatAnswer::read(&frame).map_err(malformed)?.state)
+        HeartbeatAnswer::read(&frame).map_err(malformed)
     }
 
-    fn note_state(&self, state: BrokerState) {
-        if self.state.replace(state) != state {
+    fn note_state(&self, state: BrokerState, version: Offset) {
+        let before = self.standing.borrow().state;
+        self.standing.borrow_mut().answered(state, version, self.applied.get());
+        if before != state {
             tracing::info!(?state, "broker state changed");
             self.state_changed.notify_all();
         }

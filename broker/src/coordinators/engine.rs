@@ -221,8 +221,7 @@ impl<M: Machine> Home<M> {
     /// # Errors
     /// What clients are told; they ask who is in charge.
     fn check_standing(&self, shard: &Shard) -> Result<(), ErrorCode> {
-        let in_doubt = || shard.replication.followers.is_in_doubt(shard.world.now());
-        if self.partition.counts_on_others() && in_doubt() && !mutation::on(18) {
+        if self.partition.is_in_doubt(shard) && !mutation::on(18) {
             return Err(ErrorCode::NotCoordinator);
         }
         Ok(())

@@ -51,7 +51,7 @@ pub(crate) struct Question {
 /// # Errors
 /// The epoch is not the leader's, or the log cannot be read.
 pub(crate) async fn look_up(
-    _shard: Rc<Shard>,
+    shard: Rc<Shard>,
     partition: Rc<Partition>,
     Question { epoch: current, sought, committed }: Question,
 ) -> Result<Place, ErrorCode> {
@@ -65,6 +65,10 @@ pub(crate) async fn look_up(
     if asks_for_end && !partition.is_current() {
         // An earlier leader may have told a client more than is known here (KIP-207).
         return Err(ErrorCode::OffsetNotAvailable);
+    }
+    if asks_for_end && partition.is_in_doubt(&shard) {
+        // So may a later one.
+        return Err(ErrorCode::NotLeaderOrFollower);
     }
     let found = match sought {
         Sought::Latest => return Ok(at(end)),
