@@ -189,6 +189,15 @@ impl Shares {
         let partitions = self.partitions.borrow();
         partitions.values().filter_map(|one| one.look(window::Window::acquired)).sum()
     }
+
+    /// Records that are not finished, in all partitions that groups read here now.
+    pub(crate) fn lag(&self) -> i64 {
+        let lag = |one: &Rc<SharePartition>| {
+            let kept = one.look(window::Window::keep)?;
+            Some((one.partition.high_watermark() - kept.start - kept.finished()).max(0))
+        };
+        self.partitions.borrow().values().filter_map(lag).sum()
+    }
 }
 
 /// Forgets how far a group has come in partitions; it has no members.

@@ -214,6 +214,11 @@ fn gauges(shard: &Shard) -> Gauges {
             "Records that members of share groups have now.",
             shard.shares.acquired() as f64,
         ),
+        (
+            "corelog_share_lag",
+            "Records that share groups have not finished, in the partitions that they read now.",
+            shard.shares.lag() as f64,
+        ),
         ("corelog_transactional_ids", "Transactional ids known.", shard.transactions.len() as f64),
         (
             "corelog_transactions_open",

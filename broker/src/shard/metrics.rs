@@ -132,6 +132,8 @@ counters! {
         "Records that were given back because a member took too long.";
     ShareDeadLetters "corelog_share_dead_letters_total"
         "Records that share groups gave up and that were written to their dead-letter queues.";
+    ShareDeadLettersFailed "corelog_share_dead_letters_failed_total"
+        "Records that share groups gave up and that their dead-letter queues did not take, or only without the value.";
     ShareStateWrites "corelog_share_state_writes_total"
         "States of share groups written.";
     BytesReceived "corelog_bytes_received_total"

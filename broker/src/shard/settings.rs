@@ -20,6 +20,9 @@ const MAX_CONNECTIONS: &str = "max.connections";
 const MAX_CONNECTIONS_PER_IP: &str = "max.connections.per.ip";
 const MAX_CONNECTIONS_PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 const MAX_CONNECTION_RATE: &str = "max.connection.creation.rate";
+/// What a dead-letter queue takes beyond its `max.message.bytes`, so that the largest record fits with the headers that it gets.
+const DEAD_LETTER_HEADER_BYTES: usize = 1024;
+
 /// With less memory for keys a log of large batches could not be compacted at all.
 const COMPACTION_BYTES_MIN: u64 = 1 << 20;
 
@@ -129,7 +132,8 @@ pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
         segment_bytes: config.segment_bytes,
         segment_ms: capped(config.segment_ms),
         segment_jitter_ms: capped(config.segment_jitter_ms),
-        max_message_bytes: config.max_message_bytes as usize,
+        max_message_bytes: config.max_message_bytes as usize
+            + usize::from(config.takes_dead_letters) * DEAD_LETTER_HEADER_BYTES,
         timestamp_type: match config.timestamp_type {
             TimestampType::CreateTime => storage::TimestampType::Create,
             TimestampType::LogAppendTime => storage::TimestampType::LogAppend,

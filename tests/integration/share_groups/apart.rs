@@ -144,3 +144,36 @@ fn members_that_take_one_record_each_get_all_of_them() {
     assert_eq!(taken.len(), 2 * EACH, "{taken:?}");
     end_cluster(cluster);
 }
+
+#[test]
+fn another_leader_hands_out_what_was_not_finished_and_nothing_else() {
+    let Some((mut cluster, [mut client, _])) = two("leader-dies", "") else { return };
+    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    produce(&mut client, 10);
+    // The partition and its state both lose their leader.
+    let moves = |it: &Partition| it.topic == "t" || it.topic == STATES;
+    cluster.prefer(PATIENCE, |it| if moves(it) { vec![2, 1] } else { vec![1] }).unwrap();
+    let fetch_at = |one: &mut Member, port| {
+        let deadline = Instant::now() + PATIENCE;
+        (one.client, one.epoch, one.wait_ms) = (Client::connect(port), 0, 500);
+        loop {
+            match one.fetch_and(10, &[]) {
+                Ok(got) if !got.is_empty() => return got,
+                other => assert!(Instant::now() < deadline, "{other:?}"),
+            }
+        }
+    };
+    assert_eq!(fetch_at(&mut one, cluster.brokers[1].plan.kafka), [(0, 9, 1)]);
+    let said = [(0, 1, ACCEPT), (3, 3, RELEASE), (4, 4, REJECT), (5, 8, ACCEPT)];
+    assert_eq!(one.acknowledge(&said), ErrorCode::None);
+    cluster.brokers[1].kill().unwrap();
+    let got = fetch_at(&mut one, cluster.brokers[0].plan.kafka);
+    let again: Vec<_> = got
+        .iter()
+        .flat_map(|&(first, last, count)| (first..=last).map(move |at| (at, count)))
+        .collect();
+    assert!(matches!(again[..], [(2, 1 | 2), (3, 2), (9, 1 | 2)]), "{again:?}");
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}

@@ -280,3 +280,53 @@ fn records_rest_and_wait_for_their_time() {
     assert_eq!(one.wait_for_some(9), [(1, 1, 1)]);
     assert!(began.elapsed() >= Duration::from_millis(650), "{:?}", began.elapsed());
 }
+
+#[test]
+fn large_letters_keep_their_values_wherever_that_is_possible() {
+    if is_foreign() {
+        return;
+    }
+    let mut seeded = tests::seeded::Seeded::new(1);
+    let mut noise =
+        |bytes| (0..bytes).map(|_| char::from(seeded.below(128) as u8)).collect::<String>();
+    for (limit, values, omitted) in [
+        ("1048588", vec![noise(1_048_500), noise(10)], None),
+        ("10000", vec![noise(8_000), "x".repeat(50_000), noise(50_000), noise(8_000)], Some(2)),
+    ] {
+        let (server, mut client) = begin(&[
+            ("errors.deadletterqueue.topic.name", "dlq.t"),
+            ("errors.deadletterqueue.copy.record.enable", "true"),
+        ]);
+        let allowed =
+            [("errors.deadletterqueue.group.enable", "true"), ("max.message.bytes", limit)];
+        assert_eq!(client.create("dlq.t", 1, &allowed), ErrorCode::None);
+        let mut builder = BatchBuilder::new(Compression::Zstd);
+        for value in &values {
+            builder.append(None, Some(value.as_bytes()), &[], now_ms()).unwrap();
+        }
+        let mut bytes = Vec::new();
+        builder.build(&mut bytes).unwrap();
+        write(&mut client, &bytes);
+        let mut one = Member::join(&server, "one");
+        let last = values.len() as i64 - 1;
+        assert_eq!(one.fetch(10), [(0, last, 1)]);
+        assert_eq!(server.plan.metric("corelog_share_lag").unwrap(), values.len() as f64);
+        assert_eq!(one.acknowledge(&[(0, last, REJECT)]), ErrorCode::None);
+        let read = std::process::Command::new("timeout")
+            .arg("30")
+            .arg(tests::place::corelog().unwrap())
+            .args(["consume", "dlq.t", "--offset", "earliest", "--format", "%sé", "--quiet"])
+            .args(["--count", &values.len().to_string(), "--bootstrap", &server.plan.bootstrap()])
+            .output()
+            .unwrap();
+        let kept =
+            values.iter().enumerate().map(|(at, it)| if omitted == Some(at) { "" } else { it });
+        assert!(
+            text(&read.stdout).split_terminator('é').eq(kept),
+            "{limit}: {}",
+            text(&read.stderr)
+        );
+        let failed = server.plan.metric("corelog_share_dead_letters_failed_total").unwrap();
+        assert_eq!(failed, f64::from(omitted.is_some()));
+    }
+}

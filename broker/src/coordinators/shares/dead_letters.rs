@@ -5,7 +5,8 @@
 //! exist. Unlike there,
 //!
 //! * a queue that cannot be written to holds up nobody else of the group, however long that takes;
-//! * a record that is too large for the queue takes no other along, and arrives without its value;
+//! * a queue has room for the headers that are added; a record that is too large all the same is compressed, or at last arrives
+//!   without its value, and takes no other along;
 //! * a record's own headers are kept, and with them where it came from first if it is given up again.
 
 use std::borrow::Cow;
@@ -37,8 +38,10 @@ const AGAIN_MAX: Duration = Duration::from_secs(5);
 /// So often it is tried: for about half a minute, as in Kafka.
 const TRIES_MAX: u32 = 10;
 /// Letters of one batch, and the bytes of records after which no more are added.
-const LETTERS_MAX: usize = 500;
+const LETTERS_MAX: i64 = 500;
 const BATCH_BYTES: usize = 256 * 1024;
+
+const REJECTED: &str = "Offset rejected by client.";
 
 /// What a group wants done with records that it gives up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,31 +148,33 @@ async fn copy(shard: &Rc<Shard>, share: &Rc<SharePartition>, dead: Dead) {
     while offset <= dead.last && !shard.is_stopping() {
         let Some(wanted) = share.settings(shard).dead_letters.clone() else { return };
         let source = if wanted.copies { source(shard, share, offset).await } else { None };
-        let mut letters = Letters::new(shard, share, &dead);
-        let next = letters.fill(source.as_ref(), offset);
-        for (batch, count) in letters.batches() {
-            if !deliver(shard, share, &wanted.topic, &batch).await {
-                return;
+        let most = offset + LETTERS_MAX - 1;
+        let last = dead.last.min(source.as_ref().map_or(most, |source| source.last)).max(offset);
+        let post = Post { shard, share, dead: &dead, queue: &wanted.topic };
+        match &source {
+            // What compaction has taken meanwhile is gone.
+            Some(source) => {
+                let wanted = source.records().filter(|it| (offset..=last).contains(&it.offset));
+                post.send_all(wanted.map(|record| (record.offset, Some(record)))).await;
             }
-            shard.metrics.add(Count::ShareDeadLetters, count);
+            None => post.send_all((offset..=last).map(|offset| (offset, None))).await,
         }
-        offset = next;
+        offset = last + 1;
     }
 }
 
-/// Writes a batch to the queue, patiently. False if there is no queue, so that nothing else needs to be tried.
+/// Writes a batch to the queue, patiently.
 async fn deliver(
     shard: &Rc<Shard>,
     share: &SharePartition,
-    name: &Arc<str>,
-    batch: &Letter,
-) -> bool {
+    name: &str,
+    batch: Bytes,
+) -> Result<(), ErrorCode> {
     let (mut tries, mut pause) = (0, AGAIN);
-    let mut bytes = batch.whole.clone();
     loop {
         let image = shard.view.image();
         let written = match queue(shard, &image, name, share.key.partition) {
-            Ok((queue, leader)) => append_own(shard, queue, leader, bytes.clone()).await,
+            Ok((queue, leader)) => append_own(shard, queue, leader, batch.clone()).await,
             Err(NoQueue::Missing) => match make_queue(shard, name).await {
                 // It is known here at once, or in a moment.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
@@ -179,26 +184,17 @@ async fn deliver(
                 }
             },
             Err(NoQueue::Unfit(why)) => {
-                tracing::error!(group = %share.key.group, queue = %name, why,
-                    "records are given up without a copy: there is no such dead-letter queue");
-                return false;
+                tracing::error!(group = %share.key.group, queue = %name, why, "there is no such dead-letter queue");
+                return Err(ErrorCode::InvalidTopicException);
             }
         };
         match written {
-            Ok(()) => return true,
-            Err(ErrorCode::MessageTooLarge) if bytes.len() > batch.without_values.len() => {
-                bytes = batch.without_values.clone();
-            }
             Err(code) if code.retriable() && tries < TRIES_MAX && !shard.is_stopping() => {
                 tries += 1;
                 let _either_way = shard.world.timeout(pause, shard.until_stopping()).await;
                 pause = (pause * 2).min(AGAIN_MAX);
             }
-            Err(code) => {
-                tracing::error!(group = %share.key.group, queue = %name, %code,
-                    "records are given up without a copy: the dead-letter queue does not take them");
-                return true;
-            }
+            written => return written,
         }
     }
 }
@@ -209,100 +205,114 @@ async fn source(shard: &Shard, share: &SharePartition, offset: i64) -> Option<Un
     Unpacked::of(Cow::Owned(joined(&found.pieces).into_owned()))
 }
 
-/// Letters of one batch, as they are wanted, and as they are sent if they are too large like that.
-struct Letter {
-    whole: Bytes,
-    without_values: Bytes,
+/// An offset that was given up, and its record if that is to be copied.
+type Letter<'a> = (i64, Option<Record<'a>>);
+
+/// How letters are written; each way is for those that are too large for the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Plain,
+    Compressed,
+    WithoutValue,
 }
 
-/// Letters that are being written.
-struct Letters<'a> {
+/// Sends the letters of records that were given up together.
+struct Post<'a> {
+    shard: &'a Rc<Shard>,
+    share: &'a SharePartition,
     dead: &'a Dead,
-    topic: String,
-    partition: String,
-    group: &'a str,
-    now_ms: i64,
-    /// Each with and without the values, and how many records are in it.
-    built: Vec<(BatchBuilder, BatchBuilder)>,
+    queue: &'a str,
 }
 
-impl<'a> Letters<'a> {
-    fn new(shard: &Shard, share: &'a SharePartition, dead: &'a Dead) -> Self {
-        let id = share.key.partition;
-        let image = shard.view.image();
-        Self {
-            dead,
-            topic: image.topic(id.topic).map_or_else(String::new, |it| it.name.as_ref().to_owned()),
-            partition: id.index.to_string(),
-            group: &share.key.group,
-            now_ms: shard.world.wall_ms(),
-            built: Vec::new(),
-        }
-    }
-
-    /// Adds letters from `offset` on, for all that the source has or as many as fit; gives the offset behind them.
-    fn fill(&mut self, source: Option<&Unpacked<'_>>, offset: i64) -> i64 {
-        let most = offset + i64::try_from(LETTERS_MAX).unwrap_or(i64::MAX) - 1;
-        let last = self.dead.last.min(source.map_or(most, |source| source.last));
-        let last = last.max(offset);
-        match source {
-            // What compaction has taken meanwhile is gone.
-            Some(source) => {
-                let wanted = source.records().filter(|it| (offset..=last).contains(&it.offset));
-                wanted.for_each(|record| self.add(record.offset, Some(&record)));
+impl Post<'_> {
+    async fn send_all(&self, letters: impl Iterator<Item = Letter<'_>>) {
+        let mut letters = letters.peekable();
+        while letters.peek().is_some() {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            for (_, letter) in (0..LETTERS_MAX).zip(letters.by_ref()) {
+                bytes += letter.1.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);
+                batch.push(letter);
+                if bytes >= BATCH_BYTES {
+                    break;
+                }
             }
-            None => (offset..=last).for_each(|offset| self.add(offset, None)),
+            if batch.len() > 1 && self.send(&batch, Form::Plain).await {
+                continue;
+            }
+            for alone in batch.chunks(1) {
+                for form in [Form::Plain, Form::Compressed, Form::WithoutValue] {
+                    if self.send(alone, form).await {
+                        break;
+                    }
+                }
+            }
         }
-        last + 1
     }
 
-    fn add(&mut self, offset: i64, record: Option<&Record<'_>>) {
+    /// False if they are too large, and there is a smaller form.
+    async fn send(&self, letters: &[Letter<'_>], form: Form) -> bool {
+        let Self { shard, share, queue, .. } = *self;
+        let sent = match self.batch(letters, form) {
+            Some(batch) => deliver(shard, share, queue, batch).await,
+            None => Err(ErrorCode::MessageTooLarge),
+        };
+        let (group, partition) = (&share.key.group, share.key.partition);
+        let (offset, count) = (letters[0].0, letters.len() as u64);
+        match sent {
+            Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
+                if form != Form::WithoutValue =>
+            {
+                return false;
+            }
+            Ok(()) if form == Form::WithoutValue => {
+                tracing::warn!(%group, %partition, offset, queue, "a dead letter lacks its value: the queue's max.message.bytes is too small");
+                shard.metrics.add(Count::ShareDeadLettersFailed, count);
+            }
+            Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),
+            Err(code) => {
+                tracing::error!(%group, %partition, offset, count, queue, %code, "records are given up without a copy");
+                shard.metrics.add(Count::ShareDeadLettersFailed, count);
+            }
+        }
+        true
+    }
+
+    /// `None` if no batch can be so large.
+    fn batch(&self, letters: &[Letter<'_>], form: Form) -> Option<Bytes> {
+        let (image, key) = (self.shard.view.image(), &self.share.key);
+        let topic = image.topic(key.partition.topic).map_or("", |it| &it.name);
+        let (partition, count) = (key.partition.index.to_string(), self.dead.count.to_string());
+        let limit = self.share.settings(self.shard).rules.deliveries_max;
         let reason = match self.dead.reason {
-            Reason::Rejected => "Offset rejected by client.",
-            Reason::Exceeded => "Offset delivery count exceeded the threshold.",
+            Reason::Rejected => REJECTED,
+            Reason::Unknown if self.dead.count < limit => REJECTED,
+            Reason::Exceeded | Reason::Unknown => "Offset delivery count exceeded the threshold.",
         };
-        let (offset, count) = (offset.to_string(), self.dead.count.to_string());
-        let facts: [(&str, &str); 6] = [
-            ("__dlq.errors.topic", &self.topic),
-            ("__dlq.errors.partition", &self.partition),
-            ("__dlq.errors.offset", &offset),
-            ("__dlq.errors.group", self.group),
-            ("__dlq.errors.delivery.count", &count),
-            ("__dlq.errors.message", reason),
-        ];
-        let mut headers: Vec<Header<'_>> =
-            record.into_iter().flat_map(|record| record.headers.iter()).collect();
-        headers.extend(
-            facts.map(|(key, value)| Header { key: key.as_bytes(), value: Some(value.as_bytes()) }),
-        );
-        let (key, value) = record.map_or((None, None), |record| (record.key, record.value));
-        let is_full = |built: &(BatchBuilder, BatchBuilder)| {
-            let bytes = value.map_or(0, <[u8]>::len) + built.0.uncompressed_bytes();
-            bytes > BATCH_BYTES && !built.0.is_empty()
-        };
-        if self.built.last().is_none_or(is_full) {
-            let empty = || BatchBuilder::new(Compression::None);
-            self.built.push((empty(), empty()));
+        let codec = if form == Form::Compressed { Compression::Zstd } else { Compression::None };
+        let mut builder = BatchBuilder::new(codec);
+        for (offset, record) in letters {
+            let offset = offset.to_string();
+            let facts: [(&str, &str); 6] = [
+                ("__dlq.errors.topic", topic),
+                ("__dlq.errors.partition", &partition),
+                ("__dlq.errors.offset", &offset),
+                ("__dlq.errors.group", &key.group),
+                ("__dlq.errors.delivery.count", &count),
+                ("__dlq.errors.message", reason),
+            ];
+            let omitted =
+                (form == Form::WithoutValue).then_some(("__dlq.errors.value.omitted", "true"));
+            let facts = facts.into_iter().chain(omitted);
+            let facts = facts
+                .map(|(key, value)| Header { key: key.as_bytes(), value: Some(value.as_bytes()) });
+            let headers: Vec<_> =
+                record.iter().flat_map(|it| it.headers.iter()).chain(facts).collect();
+            let (key, value) = record.as_ref().map_or((None, None), |it| (it.key, it.value));
+            let value = value.filter(|_| omitted.is_none());
+            builder.append(key, value, &headers, self.shard.world.wall_ms()).ok()?;
         }
-        let Some((whole, without)) = self.built.last_mut() else { return };
-        let added = whole
-            .append(key, value, &headers, self.now_ms)
-            .and_then(|_place| without.append(key, None, &headers, self.now_ms));
-        if let Err(error) = added {
-            tracing::error!(%error, offset, "a dead letter cannot be written");
-        }
-    }
-
-    /// The batches, and how many letters are in each.
-    fn batches(self) -> Vec<(Letter, u64)> {
-        let build = |builder: &BatchBuilder| {
-            let mut bytes = Vec::new();
-            builder.build(&mut bytes).ok().map(|_size| Bytes::from(bytes))
-        };
-        let one = |(whole, without): (BatchBuilder, BatchBuilder)| {
-            let letter = Letter { whole: build(&whole)?, without_values: build(&without)? };
-            Some((letter, u64::from(whole.record_count())))
-        };
-        self.built.into_iter().filter_map(one).collect()
+        let mut bytes = Vec::new();
+        builder.build(&mut bytes).ok()?;
+        Some(Bytes::from(bytes))
     }
 }

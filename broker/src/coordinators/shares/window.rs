@@ -84,6 +84,8 @@ pub(crate) enum Reason {
     Rejected,
     /// It was handed out too often.
     Exceeded,
+    /// An earlier leader knew; it is not written down.
+    Unknown,
 }
 
 /// Records that are given up and to be copied.
@@ -171,8 +173,7 @@ impl Window {
         for batch in &kept.batches {
             let state = match batch.delivery_state {
                 ACCEPTED => State::Accepted,
-                // Why was not written down; that it was rejected is the likelier one where the count is low.
-                ARCHIVING => State::Archiving(Reason::Rejected),
+                ARCHIVING => State::Archiving(Reason::Unknown),
                 ARCHIVED => State::Archived,
                 _ => State::Available,
             };

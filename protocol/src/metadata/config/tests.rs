@@ -308,6 +308,7 @@ fn a_topic_resolves_to_kafkas_defaults() {
         segment_ms: 604_800_000,
         segment_jitter_ms: 0,
         max_message_bytes: 1_048_588,
+        takes_dead_letters: false,
         decompressed_record_max: None,
         min_insync_replicas: 1,
         compression: CompressionType::Producer,

@@ -24,6 +24,8 @@ pub struct TopicConfig {
     pub segment_jitter_ms: u64,
     /// The largest batch that is taken, with its header.
     pub max_message_bytes: u32,
+    /// `errors.deadletterqueue.group.enable`: share groups may write their dead letters here.
+    pub takes_dead_letters: bool,
     /// The largest record of a compressed batch that is taken, decompressed; `None` is any.
     pub decompressed_record_max: Option<u32>,
     /// How many replicas must be in sync for acks=all.
@@ -135,6 +137,8 @@ impl TopicConfig {
             segment_ms: values.get("segment.ms"),
             segment_jitter_ms: values.get("segment.jitter.ms"),
             max_message_bytes: values.get("max.message.bytes"),
+            takes_dead_letters: values
+                .text("errors.deadletterqueue.group.enable", |it| it.eq_ignore_ascii_case("true")),
             decompressed_record_max: Some(values.get("max.decompressed.message.bytes"))
                 .filter(|bytes| *bytes < DECOMPRESSED_RECORD_MAX),
             min_insync_replicas: values.get("min.insync.replicas"),
