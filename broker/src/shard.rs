@@ -44,6 +44,7 @@ pub(crate) mod peers;
 pub(crate) mod quota;
 pub(crate) mod settings;
 pub(crate) mod view;
+pub(crate) mod who;
 
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 

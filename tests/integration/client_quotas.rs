@@ -282,3 +282,20 @@ fn new_connections_of_an_address_have_a_quota() {
     }
     drop(connected);
 }
+
+#[test]
+fn partitions_that_are_made_by_the_native_protocol_count_too() {
+    if is_foreign() {
+        return;
+    }
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(alter(&mut client, "user", "controller_mutation_rate", Some(0.5)), ErrorCode::None);
+    let made = std::process::Command::new(tests::place::corelog().unwrap())
+        .args(["topic", "create", "wide", "--partitions", "100", "--protocol", "native"])
+        .args(["--bootstrap", &format!("127.0.0.1:{}", server.plan.native)])
+        .output()
+        .unwrap();
+    assert!(made.status.success(), "{made:?}");
+    assert_eq!(client.create("more", 1, &[]), ErrorCode::ThrottlingQuotaExceeded);
+}

@@ -31,7 +31,7 @@ mod migration;
 mod settings;
 
 /// Finds the group's home; the first time brings its topic into being.
-fn find(client: &mut Client, group: &str) {
+pub(crate) fn find(client: &mut Client, group: &str) {
     loop {
         let request = FindCoordinatorRequest {
             coordinator_keys: vec![group],

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use protocol::kafka::Api;
 use protocol::metadata::ScramMechanism;
 use security::scram::Client;
 use security::secret::Secret;
@@ -84,10 +85,24 @@ fn s7_nothing_is_served_before_the_login() {
             assert!(wire.call(API_VERSIONS, 0, &Bytes::default()).is_err(), "key {key}");
         }
     }
+    // In versions that are served, it is the missing login that ends the connection, not the body.
+    let refused = || fixture.log().matches("a request before the login").count();
+    let is_free = |key: &i16| [API_VERSIONS, SASL_HANDSHAKE, SASL_AUTHENTICATE].contains(key);
+    let apis: Vec<Api> = KEYS.filter(|key| !is_free(key)).filter_map(Api::new).collect();
+    let expected = apis.len() + apis.iter().filter(|api| api.version(0).is_some()).count();
+    for api in apis {
+        let mut wire = Wire::connect(port).unwrap();
+        let answer = wire.call(api.key(), api.newest().number, &Bytes::default().raw(&[0; 64]));
+        assert!(answer.is_err(), "{api:?}");
+    }
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while refused() < expected {
+        assert!(Instant::now() < deadline, "{} of {expected}", refused());
+        std::thread::sleep(Duration::from_millis(20));
+    }
     // No request before a login is as large as one behind it may be.
     let mut wire = Wire::connect(port).unwrap();
-    wire.send(&(600_000_i32).to_be_bytes()).unwrap();
-    assert!(wire.call(API_VERSIONS, 0, &Bytes::default()).is_err());
+    assert!(wire.call(API_VERSIONS, 0, &Bytes::default().raw(&vec![0; 64 << 10])).is_err());
     fixture.finish();
 }
 
@@ -116,8 +131,10 @@ fn s6_wrong_passwords_take_longer_and_longer_and_tell_nothing() {
         let least = [100, 200, 400];
         assert!(delays.iter().zip(least).all(|(took, least)| *took >= least), "{delays:?}");
     }
-    // The right one is taken all the same.
+    // The right one is taken all the same, and no sooner than another guess is refused.
+    let began = Instant::now();
     let mut wire = log_in(port);
+    assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
     wire.ping().unwrap();
     let log = fixture.log();
     assert!(log.contains("a login has failed"), "{log}");
@@ -188,12 +205,18 @@ fn s27_connections_of_a_removed_user_end() {
     let (fixture, port) = start("removed", "");
     let mut wire = log_in(port);
     wire.ping().unwrap();
+    let mut halfway = Wire::connect(port).unwrap();
+    choose(&mut halfway, "SCRAM-SHA-256");
+    let password = Secret::new(PASSWORD.to_owned());
+    let (client, first) = Client::begin(ScramMechanism::Sha256, "alice", &password);
+    let (proof, _) = client.prove(&say(&mut halfway, first.as_bytes()).1).unwrap();
     let bootstrap = fixture.plan.bootstrap();
     let removed = std::process::Command::new(place::corelog().unwrap())
         .args(["user", "remove", "alice", "--bootstrap", &bootstrap])
         .output()
         .unwrap();
     assert!(removed.status.success(), "{removed:?}");
+    assert_eq!(say(&mut halfway, proof.as_bytes()).0, 58, "nor is a login finished");
     let deadline = Instant::now() + Duration::from_secs(3);
     while wire.ping().is_ok() {
         assert!(Instant::now() < deadline, "it still serves a user who is gone");

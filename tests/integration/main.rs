@@ -28,6 +28,7 @@ mod outages;
 mod producers;
 mod quotas;
 mod renewals;
+mod repeats;
 mod retention;
 mod rights;
 mod secrets;

@@ -16,7 +16,7 @@ mod ask;
 mod audit;
 mod commands;
 mod hiding;
-mod members;
+pub(crate) mod members;
 mod users;
 
 /// What the table asks for.

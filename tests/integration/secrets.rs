@@ -135,3 +135,14 @@ fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
     }
     fixture.finish();
 }
+
+#[test]
+fn s28_no_memory_goes_into_a_core_dump() {
+    if is_foreign() {
+        return;
+    }
+    let mut fixture = Fixture::start("core-dumps");
+    let pid = fixture.broker().pid();
+    assert_eq!(fs::read_to_string(format!("/proc/{pid}/coredump_filter")).unwrap(), "00000000\n");
+    fixture.finish();
+}

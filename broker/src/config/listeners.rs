@@ -365,10 +365,11 @@ impl FileListener {
             return Err(unfit("the mechanism OAUTHBEARER and `[listeners.oauth]` need each other"));
         }
         let oauth = self.oauth.map(|oauth| oauth.meant(folder)).transpose().map_err(unfit)?;
-        if tls.is_none() && !has_logins && !address.ip().is_loopback() && !self.allow_anybody {
+        let asks_who = has_logins || self.client_auth == FileClientAuth::Required;
+        if !asks_who && !address.ip().is_loopback() && !self.allow_anybody {
             return Err(unfit(
-                "everybody who reaches this address could read, write and delete everything: choose another protocol, or \
-                 say `allow-anybody = true`",
+                "everybody who reaches this address could read, write and delete everything: choose SASL, or SSL with \
+                 `client-auth = \"required\"`, or say `allow-anybody = true`",
             ));
         }
         let mapping = Rules::parse(self.principal_mapping.as_deref().unwrap_or_default());

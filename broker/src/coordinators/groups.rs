@@ -42,7 +42,7 @@ mod subscription;
 pub(crate) use admin::{Listed, Seen, delete, describe, describe_consumer, list};
 pub(crate) use consumer::{
     AWAY, Assignor, Described as DescribedConsumer, DescribedMember, LEAVE, Partitions, Refusal,
-    Told, by_topic, partitions,
+    Told, by_topic, compile_expression, partitions,
 };
 pub(crate) use consumers::{HeartbeatRequest, heartbeat as consumer_heartbeat};
 pub(crate) use members::{JoinRequest, SyncRequest, heartbeat, join, leave, sync};

@@ -4,6 +4,7 @@
 //! for produce and for commits of offsets: these are done here when their order is fixed, and are
 //! answered when they are on disk. What comes behind a commit and could see it waits for it.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -126,6 +127,8 @@ pub(crate) enum Broken {
     Encode(#[from] protocol::wire::EncodeError),
     #[error("this broker is isolated from its cluster; ask another one")]
     CutOff,
+    #[error("the answer would have {0} bytes, more than a frame can")]
+    TooLarge(usize),
 }
 
 impl Request {
@@ -219,6 +222,7 @@ impl Request {
         let mut bytes = self.answer_head();
         let body_at = bytes.len();
         body.encode(&mut bytes, self.version)?;
+        i32::try_from(bytes.len()).map_err(|_overflow| Broken::TooLarge(bytes.len()))?;
         if self.account.is_some() && T::begins_with_throttle_time(self.version) {
             self.say_held_back(&mut bytes[body_at..]);
         }
@@ -233,6 +237,12 @@ impl Request {
             *said = held_back.to_be_bytes();
         }
     }
+}
+
+/// The first of each name: a small request that repeats one must not make a huge answer.
+fn once_each<'a>(names: &[&'a str]) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
+    names.iter().copied().filter(|name| seen.insert(*name)).collect()
 }
 
 /// Writes the length prefix of an answer whose pieces have `more_bytes` in total.
@@ -466,5 +476,9 @@ fn owe(api: Api, answer: Result<Answer, Broken>) -> Handled {
 
 fn close(error: &Broken) -> Handled {
     tracing::info!(%error, "request refused");
-    Handled::Close("the request cannot be decoded")
+    Handled::Close(match error {
+        Broken::Decode(_) => "the request cannot be decoded",
+        Broken::Encode(_) | Broken::TooLarge(_) => "the answer cannot be encoded",
+        Broken::CutOff => "this broker is isolated from its cluster",
+    })
 }

@@ -5,6 +5,7 @@
 //! do not tell whether the user exists.
 
 use std::cell::{Cell, RefCell};
+use std::future::ready;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,8 +33,9 @@ use crate::shard::Shard;
 use crate::shard::listener::Listener;
 use crate::shard::metrics::{Count, Stage};
 
-/// The largest request before a login, as in Kafka (`sasl.server.max.receive.size`).
-pub(crate) const STRANGER_BYTES_MAX: u32 = 512 * 1024;
+/// The largest request before a login. With its length it fits the connection's own buffer, so strangers reserve none of the memory
+/// that producers wait for.
+pub(crate) const STRANGER_BYTES_MAX: u32 = 64 * 1024 - 4;
 
 /// How far a connection has come in logging in.
 pub(crate) struct Login {
@@ -112,10 +114,14 @@ impl Login {
 
     /// Whether the user still has the credential that he has logged in by.
     pub(crate) fn rests_on(&self, credentials: &ScramCredentials) -> bool {
-        self.held.borrow().as_ref().is_none_or(|held| {
-            held.credential.as_ref().is_none_or(|(mechanism, credential)| {
-                credentials.get(&(held.user.clone(), *mechanism)) == Some(credential)
-            })
+        self.held.borrow().as_ref().is_none_or(|held| held.rests_on(credentials))
+    }
+}
+
+impl Held {
+    fn rests_on(&self, credentials: &ScramCredentials) -> bool {
+        self.credential.as_ref().is_none_or(|(mechanism, credential)| {
+            credentials.get(&(self.user.clone(), *mechanism)) == Some(credential)
         })
     }
 }
@@ -223,6 +229,7 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
     let body = message.decode::<SaslAuthenticateRequest<'_>>()?;
     let connection = message.connection;
     let (shard, listener) = (&connection.shard, message.listener());
+    let began = shard.world.now();
     let step = login.step.replace(Step::Choose);
     let outcome = match step {
         Step::Choose => {
@@ -235,13 +242,21 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
         Step::Begin(mechanism) => begin_scram(shard, login, mechanism, body.auth_bytes),
         Step::Prove(mechanism, server) => prove(mechanism, *server, body.auth_bytes),
     };
+    let peer = connection.peer;
+    if let Outcome::Done(held, _) = &outcome
+        && login.is_stranger()
+    {
+        pay_for_success(shard, (peer.ip(), &held.user), began).await;
+    }
     let outcome = match outcome {
+        Outcome::Done(held, _) if !held.rests_on(shard.view.image().scram_credentials()) => {
+            Outcome::Failed(held.user, "the password has changed during the login".to_owned())
+        }
         Outcome::Done(held, _) if is_another(login, &held) => {
             Outcome::Failed(held.user, "another user than before on this connection".to_owned())
         }
         outcome => outcome,
     };
-    let peer = connection.peer;
     match outcome {
         Outcome::GoesOn(answer) => {
             let body = SaslAuthenticateResponse { auth_bytes: &answer, ..Default::default() };
@@ -268,7 +283,7 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
         }
         Outcome::Failed(user, reason) => {
             audit::login_failed(shard, peer, &user, &reason);
-            pay_for_failure(shard, peer.ip(), &user).await;
+            pay_for_failure(shard, (peer.ip(), &user), began).await;
             let reason = "Authentication failed: Invalid username or password";
             message.refuse(ErrorCode::SaslAuthenticationFailed, reason)
         }
@@ -277,28 +292,42 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
 
 /// Who has this name and password, said as in PLAIN. A failure takes as long here as in a login.
 pub(crate) async fn visitor(shard: &Rc<Shard>, peer: SocketAddr, plain: &[u8]) -> Option<String> {
+    let began = shard.world.now();
     match by_password(shard, plain).await {
-        Outcome::Done(held, _) => Some(held.user),
+        Outcome::Done(held, _) => {
+            pay_for_success(shard, (peer.ip(), &held.user), began).await;
+            Some(held.user)
+        }
         Outcome::GoesOn(_) => None,
         Outcome::Failed(user, reason) => {
             audit::login_failed(shard, peer, &user, &reason);
-            pay_for_failure(shard, peer.ip(), &user).await;
+            pay_for_failure(shard, (peer.ip(), &user), began).await;
             None
         }
     }
 }
 
-/// Counts a failed login and waits as long as the next answer to this address must take.
-async fn pay_for_failure(shard: &Rc<Shard>, from: IpAddr, user: &str) {
+/// Counts a failed login and waits as long as its answer must take. That is counted from when it `began`: how long the password was
+/// hashed would tell of the user.
+async fn pay_for_failure(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
     shard.metrics.add(Count::NotAdmitted, 1);
-    let (name, now) = (user.to_owned(), shard.world.now());
-    let note = move |there: Rc<Shard>| {
-        let delay = there.logins.failed(from, &name, now);
-        async move { delay }
-    };
+    let name = user.to_owned();
+    let note = move |there: Rc<Shard>| ready(there.logins.failed(from, &name, began));
     // A broker that stops has no more logins.
     let delay = shard.on(ShardId(0), note).await.unwrap_or_default();
-    shard.world.sleep(delay).await;
+    shard.world.sleep_until(began + delay).await;
+}
+
+/// After failures the right password takes as long as a wrong one, or nobody who guesses would have to wait for his answer.
+async fn pay_for_success(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
+    let name = user.to_owned();
+    let paid = shard.on(ShardId(0), move |there: Rc<Shard>| async move {
+        if let Some(delay) = there.logins.owed(from, &name, began) {
+            there.world.sleep_until(began + delay).await;
+            there.logins.forgive(from, &name);
+        }
+    });
+    paid.await.unwrap_or_default();
 }
 
 fn is_another(login: &Login, now: &Held) -> bool {

@@ -16,11 +16,13 @@ use protocol::{ErrorCode, TopicPartition};
 use runtime::Nanos;
 
 use crate::partitions::answer::Answer;
+use crate::server::account::Account;
 use crate::server::audit;
 use crate::server::connection::{Connection, Handled};
 use crate::server::pending::Pending;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
+use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::metrics::Stage;
 
 mod configs;
@@ -52,6 +54,8 @@ struct Request<'a> {
     arrived: Nanos,
     /// What the peer may do.
     rights: Rights,
+    /// What its requests cost the client, where there are quotas.
+    account: Option<Rc<Account>>,
 }
 
 /// Why a request gets an [`Refusal`] instead of its answer, or ends its connection.
@@ -148,7 +152,10 @@ pub(crate) async fn handle(connection: &Rc<Connection>, bytes: Bytes, arrived: N
         true => Rights::all(),
         false => Rights::of(shard, &connection.caller()),
     };
-    let request = Request { connection, shard, bytes: &bytes, frame, arrived, rights };
+    // Brokers have no quotas, also before they have proven what they are.
+    let is_free = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
+    let account = if is_free || connection.is_broker.get() { None } else { connection.account("") };
+    let request = Request { connection, shard, bytes: &bytes, frame, arrived, rights, account };
     match serve(&request).await {
         Ok(handled) => handled,
         Err(Fault::Frame(error)) if error.is_fatal() => close(connection, &error),
@@ -171,7 +178,11 @@ async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
         Kind::KafkaCall => !kafka_call::is_for_clients(request)?,
         _ => false,
     };
-    if is_for_brokers && request.rights.are_checked() && !request.connection.is_broker.get() {
+    // Brokers of older releases prove nothing; they know neither rights nor other listeners.
+    let needs_proof = || {
+        request.rights.are_checked() || request.connection.caller().listener.name != NATIVE_LISTENER
+    };
+    if is_for_brokers && !request.connection.is_broker.get() && needs_proof() {
         // Whoever is one comes again and proves it.
         request.connection.client.leave();
         let message = "this is for brokers of the cluster, and the caller has not proven to be one";

@@ -6,19 +6,21 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use protocol::metadata::acl::{Acls, CLUSTER, Operation, ResourceType, Subject, Verdict};
+use protocol::metadata::acl::{Acls, CLUSTER, Operation, ResourceType};
 use protocol::metadata::control::Refusal;
 use protocol::metadata::{Image, Topic};
 use protocol::{ErrorCode, TopicId};
 use runtime::Map;
 
-use crate::config::Authorization;
 use crate::controller::configs::resource;
 use crate::controller::topics::{self, Failed, create_missing};
+use crate::server::account::Account;
 use crate::server::audit;
 use crate::server::caller::Caller;
 use crate::shard::Shard;
+use crate::shard::who::Who;
 
 /// Decisions about topics that a connection remembers; beyond that it begins anew.
 const REMEMBERED_MAX: usize = 4_096;
@@ -38,18 +40,10 @@ struct Checked {
 /// What a caller carries along, so that the next request need not decide again.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
-    who: OnceCell<Who>,
+    who: OnceCell<Arc<Who>>,
     /// The rules by which `topics` were decided: a change makes new ones.
     acls: RefCell<Option<Rc<Acls>>>,
     topics: RefCell<Map<(TopicId, Operation), bool>>,
-}
-
-/// The caller in the words of rules.
-#[derive(Debug)]
-struct Who {
-    principal: String,
-    host: String,
-    is_super: bool,
 }
 
 impl Rights {
@@ -71,6 +65,11 @@ impl Rights {
     /// Whether there are rules at all.
     pub(crate) fn are_checked(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// Who it is, for what another shard decides; `None` if he may do everything.
+    pub(crate) fn who(&self) -> Option<Arc<Who>> {
+        self.0.as_ref().map(|checked| Arc::clone(checked.who()))
     }
 
     /// Whether a topic may be used so.
@@ -178,15 +177,11 @@ impl Rights {
 }
 
 impl Checked {
-    fn who(&self) -> &Who {
+    fn who(&self) -> &Arc<Who> {
         self.caller.decisions.who.get_or_init(|| {
             let principal = self.caller.principal.to_string();
             let rules = self.shard.config.authorization.as_ref();
-            Who {
-                is_super: rules.is_some_and(|it| it.super_users.contains(&principal)),
-                principal,
-                host: self.caller.peer.ip().to_canonical().to_string(),
-            }
+            Arc::new(Who::new(principal, self.caller.peer.ip(), rules))
         })
     }
 
@@ -210,30 +205,13 @@ impl Checked {
     }
 
     fn decide(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
-        let who = self.who();
-        if who.is_super {
-            return true;
-        }
-        match self.acls.decide(who.subject(), operation, resource, name) {
-            Verdict::Allowed(_) => true,
-            Verdict::Denied(_) | Verdict::NoneFits => false,
-            Verdict::NoRule => {
-                let rules = self.shard.config.authorization.as_ref();
-                rules.is_some_and(|it: &Authorization| it.allow_everyone_if_no_acl_found)
-            }
-        }
+        self.who().may(&self.acls, operation, resource, name)
     }
 
     #[cold]
     fn refuse(&self, operation: Operation, resource: ResourceType, name: &str) {
-        let Who { principal, host, .. } = self.who();
+        let Who { principal, host, .. } = &**self.who();
         audit::refused(&self.shard, (principal, host), operation, (resource, name));
-    }
-}
-
-impl Who {
-    fn subject(&self) -> Subject<'_> {
-        Subject { principal: &self.principal, host: &self.host }
     }
 }
 
@@ -289,6 +267,7 @@ pub(crate) fn may_configure(
 pub(crate) async fn create_allowed(
     shard: &Rc<Shard>,
     rights: &Rights,
+    account: Option<&Account>,
     mut names: BTreeSet<&str>,
 ) -> Failed {
     let mut failed = Failed::new();
@@ -309,10 +288,18 @@ pub(crate) async fn create_allowed(
         });
     }
     names.retain(|name| shard.view.image().topic_id(name).is_none());
+    if account.is_some_and(|it| it.may_change(shard.world.now()).is_err()) {
+        // They stay unknown, and clients ask again.
+        return failed;
+    }
     failed.extend(create_missing(shard, &names).await);
+    let image = shard.view.image();
+    names.retain(|name| image.topic_id(name).is_some() && !failed.contains_key(*name));
+    if let Some(account) = account {
+        let made = names.iter().filter_map(|name| image.topic_by_name(name));
+        account.changed(shard.world.now(), made.map(|it| it.partitions.len()).sum());
+    }
     if let Some(Checked { caller, .. }) = &rights.0 {
-        let image = shard.view.image();
-        names.retain(|name| image.topic_id(name).is_some() && !failed.contains_key(*name));
         audit::changed(
             shard,
             caller,

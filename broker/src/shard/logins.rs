@@ -2,25 +2,28 @@
 //! for all.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use runtime::Nanos;
 use runtime::sync::Semaphore;
-use runtime::{Map, Nanos};
 
 /// How long a first failure takes, as in Kafka, and the most that any takes.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(5);
 /// A failure is forgotten after this time.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
-/// Failures that are remembered. Beyond that the delay is that of a first one, which the limits on strangers make up for.
+/// Failures that are remembered. Beyond that each takes the longest time.
 const REMEMBERED_MAX: usize = 4096;
+/// Names that begin with the same so many bytes count as one.
+const NAME_BYTES_MAX: usize = 128;
 /// Passwords that are hashed at a time; each holds another thread for milliseconds.
 const PASSWORDS_AT_ONCE: u64 = 2;
 
 /// The logins of one shard.
 pub(crate) struct Logins {
-    failures: RefCell<Map<(IpAddr, String), (Nanos, u32)>>,
+    failures: RefCell<BTreeMap<(IpAddr, String), (Nanos, u32)>>,
     /// Who may hash a password.
     pub(crate) passwords: Semaphore,
 }
@@ -33,26 +36,55 @@ impl Logins {
 
     /// Notes that a login as `user` from `ip` has failed; gives the time after which that is told.
     pub(crate) fn failed(&self, ip: IpAddr, user: &str, now: Nanos) -> Duration {
-        let mut failures = self.failures.borrow_mut();
-        if failures.len() >= REMEMBERED_MAX {
+        let (mut failures, key) = (self.failures.borrow_mut(), key(ip, user));
+        if failures.len() >= REMEMBERED_MAX && !failures.contains_key(&key) {
             failures.retain(|_, (last, _)| now.since(*last) < FORGOTTEN_AFTER);
             if failures.len() >= REMEMBERED_MAX {
-                return DELAY_MIN;
+                return DELAY_MAX;
             }
         }
-        let (last, count) = failures.entry((ip, user.to_owned())).or_insert((now, 0));
+        let (last, count) = failures.entry(key).or_insert((now, 0));
         if now.since(*last) >= FORGOTTEN_AFTER {
             *count = 0;
         }
-        let delay = DELAY_MIN.saturating_mul(1 << (*count).min(10)).min(DELAY_MAX);
-        (*last, *count) = (now, *count + 1);
+        let delay = delay_after(*count);
+        (*last, *count) = (now, count.saturating_add(1));
         delay
     }
+
+    /// How long another failure would take, if there were some of late.
+    pub(crate) fn owed(&self, ip: IpAddr, user: &str, now: Nanos) -> Option<Duration> {
+        let (last, count) = *self.failures.borrow().get(&key(ip, user))?;
+        (now.since(last) < FORGOTTEN_AFTER).then(|| delay_after(count))
+    }
+
+    /// The user has logged in from there.
+    pub(crate) fn forgive(&self, ip: IpAddr, user: &str) {
+        self.failures.borrow_mut().remove(&key(ip, user));
+    }
+}
+
+fn key(ip: IpAddr, user: &str) -> (IpAddr, String) {
+    (ip, user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned())
+}
+
+fn delay_after(failures: u32) -> Duration {
+    DELAY_MIN.saturating_mul(1 << failures.min(10)).min(DELAY_MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_table_shortens_no_delay() {
+        let (logins, here, now) = (Logins::new(), IpAddr::from([10, 0, 0, 1]), Nanos::default());
+        for user in 0..REMEMBERED_MAX {
+            assert_eq!(logins.failed(here, &user.to_string(), now), DELAY_MIN);
+        }
+        assert_eq!(logins.failed(here, "0", now), 2 * DELAY_MIN);
+        assert_eq!(logins.failed(here, "alice", now), DELAY_MAX);
+    }
 
     #[test]
     fn failures_take_longer_and_longer_until_they_are_forgotten() {

@@ -100,6 +100,17 @@ pub(crate) fn refuse_huge_pages() {
     }
 }
 
+/// Keeps keys, passwords and records out of core dumps. Programs that collect dumps through a pipe may ignore the limit, but they
+/// get no memory that the filter leaves out. An operator can raise both for a running process.
+pub(crate) fn refuse_core_dumps() {
+    let none = libc::rlimit { rlim_cur: 0, ..limit_of(libc::RLIMIT_CORE) };
+    // SAFETY: the call reads one `rlimit`. A soft limit can always be lowered.
+    unsafe { libc::setrlimit(libc::RLIMIT_CORE, &raw const none) };
+    if let Err(error) = fs::write("/proc/self/coredump_filter", "0") {
+        tracing::debug!(%error, "core dumps are not filtered");
+    }
+}
+
 /// Raises the soft limit of locked memory, which a ring needs, to the hard one.
 pub(crate) fn raise_locked_memory() {
     let limit = limit_of(libc::RLIMIT_MEMLOCK);

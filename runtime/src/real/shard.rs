@@ -47,6 +47,7 @@ where
 {
     super::machine::raise_locked_memory();
     super::machine::refuse_huge_pages();
+    super::machine::refuse_core_dumps();
     let shards = config.shards.clamp(1, usize::from(u16::MAX));
     let cpus = cpus();
     let pin = config.pin

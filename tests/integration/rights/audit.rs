@@ -24,7 +24,7 @@ use tests::wire::Wire;
 
 use super::ask::code;
 use super::{ADMIN, STRANGER, TOPIC, connect, start};
-use crate::fixture::{end_cluster, is_foreign, now_ms, start_cluster};
+use crate::fixture::{Fixture, end_cluster, is_foreign, now_ms, start_cluster};
 use crate::wire::{Client, batch};
 
 /// What changes something, for whoever has the right to.
@@ -214,4 +214,26 @@ fn s29_all_brokers_append_to_the_audit_topic_and_nobody_else_changes_it() {
     alter("retention.ms=86400000").unwrap();
     await_made(&cluster, 1, "by-1");
     end_cluster(cluster);
+}
+
+#[test]
+fn s29_the_log_says_which_right_was_given_and_taken() {
+    if is_foreign() {
+        return;
+    }
+    let config = "authorization = \"acl\"\nsuper-users = [\"User:ANONYMOUS\"]\n";
+    let fixture = Fixture::start_with("s29-rules", config);
+    for (verb, api) in [("add", "CreateAcls"), ("remove", "DeleteAcls")] {
+        let done = Command::new(place::corelog().unwrap())
+            .args(["acl", verb, "--allow", "User:alice", "--operation", "write", "--topic", TOPIC])
+            .args(["--bootstrap", &fixture.plan.bootstrap()])
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{done:?}");
+        fixture.await_log(api);
+        let log = fixture.log();
+        let line = log.lines().find(|line| line.contains(api)).unwrap().to_lowercase();
+        assert!(["user:alice", "write", TOPIC].iter().all(|it| line.contains(it)), "{line}");
+    }
+    fixture.finish();
 }

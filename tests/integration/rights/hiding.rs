@@ -1,6 +1,11 @@
 //! Refusals tell nobody what exists, and rules mean what they say: the traps that other brokers fell into.
 
+use std::time::{Duration, Instant};
+
 use protocol::kafka::Api;
+use protocol::kafka::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
 use protocol::kafka::delete_acls::{DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse};
 use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
@@ -11,6 +16,7 @@ use protocol::{ErrorCode, TopicId};
 
 use super::ask::code;
 use super::{ADMIN, GROUP, READER, STRANGER, TOPIC, WRITER, add, connect, number, start};
+use crate::share_groups::find_home;
 use crate::wire::{Client, batch};
 
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
@@ -129,10 +135,10 @@ fn rules_count_at_once_on_connections_that_are_open() {
 
 /// Ours has new rules in force when it answers; the reference a moment later.
 fn until(mut holds: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(10);
     while !holds() {
-        assert!(std::time::Instant::now() < deadline, "it never comes to that");
-        std::thread::sleep(std::time::Duration::from_millis(20));
+        assert!(Instant::now() < deadline, "it never comes to that");
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
@@ -179,4 +185,36 @@ fn s25_a_client_cannot_speak_as_a_broker() {
     let mut reader = connect(&server, READER);
     until(|| fetch(&mut reader, -1) == ErrorCode::None);
     assert_eq!(fetch(&mut reader, 7), REFUSED);
+}
+
+#[test]
+fn s24_an_expression_finds_only_what_its_member_may_describe() {
+    let server = start();
+    let mut admin = connect(&server, ADMIN);
+    for name in [TOPIC, "orders-hidden"] {
+        assert_eq!(admin.create(name, 1, &[]), ErrorCode::None);
+    }
+    let read = |kind, name| (number::ALLOW, READER, number::READ, kind, name, number::LITERAL);
+    add(&server, &[read(number::TOPIC, TOPIC), read(number::GROUP, GROUP)]);
+    let mut reader = connect(&server, READER);
+    let mut request = ConsumerGroupHeartbeatRequest {
+        group_id: GROUP,
+        member_id: "one",
+        rebalance_timeout_ms: 10_000,
+        subscribed_topic_regex: Some("orders.*"),
+        topic_partitions: Some(Vec::new()),
+        ..ConsumerGroupHeartbeatRequest::default()
+    };
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let mut assigned = Vec::new();
+    while assigned.is_empty() {
+        find_home(&mut reader, GROUP);
+        let answer = reader.ask(Api::ConsumerGroupHeartbeat, 1, &request);
+        let told = answer.read::<ConsumerGroupHeartbeatResponse<'_>>();
+        assert!(Instant::now() < deadline, "{told:?}");
+        request.member_epoch = told.member_epoch.max(0);
+        let topics = told.assignment.iter().flat_map(|it| &it.topic_partitions);
+        assigned.extend(topics.map(|it| it.topic_id));
+    }
+    assert_eq!(assigned, [metadata(&mut admin, by_name(TOPIC))[0].2]);
 }

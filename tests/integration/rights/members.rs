@@ -20,14 +20,14 @@ use tests::place;
 use tests::seeded::Seeded;
 
 use super::TOPIC;
-use crate::fixture::is_foreign;
+use crate::fixture::{Fixture, is_foreign};
 use crate::wire::{Client, batch};
 
 /// A peer of the native listener that says what it likes.
-struct Peer(TcpStream);
+pub(crate) struct Peer(TcpStream);
 
 impl Peer {
-    fn connect(port: u16) -> Self {
+    pub(crate) fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         let mut peer = Self(stream);
@@ -52,7 +52,7 @@ impl Peer {
         answer
     }
 
-    fn call(&mut self, api: i16, version: i16, payload: &[u8]) -> Vec<u8> {
+    pub(crate) fn call(&mut self, api: i16, version: i16, payload: &[u8]) -> Vec<u8> {
         let call = Call { api, version };
         let bytes = payload.len();
         self.ask(payload, |encoder| call.encode(bytes, 2, encoder).map(<[u8]>::to_vec))
@@ -64,7 +64,7 @@ impl Peer {
     }
 }
 
-fn refused(answer: &[u8]) -> ErrorCode {
+pub(crate) fn refused(answer: &[u8]) -> ErrorCode {
     Refusal::read(&Frame::parse(answer).unwrap()).unwrap().unwrap().code
 }
 
@@ -146,4 +146,21 @@ fn s25_brokers_know_each_other_and_nobody_else_is_one() {
     }
     drop(cluster);
     std::fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
+fn s25_on_a_listener_for_clients_nobody_is_a_broker_though_there_are_no_rules() {
+    if is_foreign() {
+        return;
+    }
+    let port = place::free_port(&mut Seeded::new(std::process::id().into())).unwrap();
+    let config = format!(
+        "[[listeners]]\nname = \"APPS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"PLAINTEXT\"\ndialect = \"native\"\n"
+    );
+    let fixture = Fixture::start_with("s25-no-rules", &config);
+    for key in [27, 56, 62, 63, 83, 84, 85, 86, 87] {
+        let answer = Peer::connect(port).call(key, 0, &[]);
+        assert_eq!(refused(&answer), ErrorCode::ClusterAuthorizationFailed, "key {key}");
+    }
+    fixture.finish();
 }

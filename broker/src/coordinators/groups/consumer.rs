@@ -48,7 +48,7 @@ pub(crate) use describe::{Described, DescribedMember};
 pub(crate) use join::Beat;
 pub(crate) use member::{AWAY, LEAVE};
 pub(crate) use persist::{by_topic, partitions};
-pub(crate) use subscription::{Topics, check_expression, hash};
+pub(crate) use subscription::{Topics, compile_expression, hash};
 
 use member::Member;
 

@@ -1,17 +1,20 @@
 //! What members of KIP-848 groups ask.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::metadata::{Image, Resource};
 use protocol::{ErrorCode, TopicId};
 use uuid::Builder;
 
-use super::consumer::{Beat, Partitions, Refusal, Told, Topics, check_expression};
+use super::consumer::{Beat, Partitions, Refusal, Told, Topics, compile_expression};
 use super::home::Home;
 use super::migration;
 use crate::coordinators::engine::at_home;
 use crate::shard::Shard;
+use crate::shard::who::Who;
 
 /// A heartbeat, as it travels between shards. What is `None` has not changed.
 #[derive(Debug, Clone)]
@@ -29,6 +32,8 @@ pub(crate) struct HeartbeatRequest {
     pub(crate) expression: Option<String>,
     pub(crate) assignor: Option<String>,
     pub(crate) owned: Option<Partitions>,
+    /// Who sends it, if there may be topics that he must not know of.
+    pub(crate) who: Option<Arc<Who>>,
 }
 
 /// A member joins, lives, tells what has changed, or goes.
@@ -56,15 +61,15 @@ fn ask(
     if request.epoch == 0 {
         // A request that is refused anyway must not change the group's protocol.
         if let Some(expression) = &request.expression {
-            check_expression(expression)?;
+            compile_expression(expression)?;
         }
         migration::make_consumer(shard, home, &group)?;
     }
+    let topics = Described { shard, image: shard.view.image(), who: request.who.clone() };
     let beat = to_beat(shard, home, request);
-    let image = shard.view.image();
     let (asker, answer) = home.await_beat();
     let asked = home.with_consumer(shard, &group, |consumer, now, out| {
-        consumer.heartbeat(now, asker, beat, image.as_ref(), out);
+        consumer.heartbeat(now, asker, beat, &topics, out);
     });
     asked.map_err(|code| Refusal {
         code,
@@ -109,6 +114,37 @@ fn to_beat(shard: &Shard, home: &Home, request: HeartbeatRequest) -> Beat {
             "consumer.heartbeat.interval.ms",
             home.machine.settings.consumer_rules.interval,
         ),
+    }
+}
+
+/// The topics for a member: its expressions find only those that it may describe.
+struct Described<'a> {
+    shard: &'a Shard,
+    image: Rc<Image>,
+    who: Option<Arc<Who>>,
+}
+
+impl Topics for Described<'_> {
+    fn version(&self) -> i64 {
+        Topics::version(&*self.image)
+    }
+
+    fn find(&self, name: &str) -> Option<(TopicId, u32)> {
+        self.image.find(name)
+    }
+
+    fn name(&self, id: TopicId) -> Option<Rc<str>> {
+        self.image.name(id)
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(&Rc<str>)) {
+        let acls = self.shard.view.acls();
+        self.image.each(&mut |name| {
+            let may = |who: &Who| who.may(&acls, Operation::Describe, ResourceType::Topic, name);
+            if self.who.as_deref().is_none_or(may) {
+                visit(name);
+            }
+        });
     }
 }
 

@@ -11,7 +11,7 @@ use protocol::metadata::Image;
 use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::metadata::control::GROUP_VERSION;
 
-use super::{Broken, Request};
+use super::{Broken, Request, once_each};
 use crate::coordinators::groups::{self, DescribedConsumer, DescribedMember, Partitions};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
@@ -43,7 +43,7 @@ impl Look<'_> {
     ) -> Vec<Seen<'g, T>> {
         let served = self.request.shard.view.image().feature(self.feature).unwrap_or(0) >= 1;
         let mut found = Vec::with_capacity(groups.len());
-        for &group in groups {
+        for group in once_each(groups) {
             let seen = match group {
                 _ if !served => Err(ErrorCode::UnsupportedVersion),
                 "" => Err(ErrorCode::InvalidGroupId),

@@ -27,7 +27,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let may = may_be_member(request, rights, body.group_id, names);
     let told = match may.and_then(|()| check(request, &body)) {
         Err(refusal) => Told::refused(refusal),
-        Ok(()) => groups::consumer_heartbeat(&request.shard, command(request, &body)).await,
+        Ok(()) => groups::consumer_heartbeat(&request.shard, command(request, rights, &body)).await,
     };
     let assignment = told.assignment.as_ref().map(|partitions| HeartbeatAssignment {
         topic_partitions: groups::by_topic(partitions)
@@ -121,7 +121,11 @@ fn names_bytes(body: &ConsumerGroupHeartbeatRequest<'_>) -> usize {
     names.chain(others.into_iter().flatten().map(str::len)).sum::<usize>() + body.member_id.len()
 }
 
-fn command(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> HeartbeatRequest {
+fn command(
+    request: &Request,
+    rights: &Rights,
+    body: &ConsumerGroupHeartbeatRequest<'_>,
+) -> HeartbeatRequest {
     let text = |text: Option<&str>| text.map(str::to_owned);
     let owned = body.topic_partitions.as_ref().map(|held| {
         groups::partitions(held.iter().map(|one| (one.topic_id, one.partitions.as_slice())))
@@ -140,5 +144,6 @@ fn command(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> Heart
         expression: text(body.subscribed_topic_regex),
         assignor: text(body.server_assignor),
         owned,
+        who: rights.who(),
     }
 }

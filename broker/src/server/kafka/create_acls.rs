@@ -30,7 +30,9 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         }
     };
     let results = carry_out(items, create).await;
-    request.note(body.creations.iter().map(|one| one.resource_name), &results);
+    let words = |one| acl(one).map_or_else(|wrong| wrong.message, |acl| acl.to_string());
+    let rules: Vec<String> = body.creations.iter().map(words).collect();
+    request.note(rules.iter().map(String::as_str), &results);
     let results = results.iter().map(|result| AclCreationResult {
         error_code: result.as_ref().err().map_or(ErrorCode::None, |refusal| refusal.code),
         error_message: result.as_ref().err().map(|refusal| refusal.message.as_str()),

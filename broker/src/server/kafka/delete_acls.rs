@@ -32,8 +32,18 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         }
     };
     let results: Vec<Result<Vec<Acl>, Refusal>> = carry_out(items, delete).await;
-    let names = body.filters.iter().map(|one| one.resource_name_filter.unwrap_or("*"));
-    request.note(names, &results);
+    let mut noted = Vec::new();
+    for (one, result) in body.filters.iter().zip(&results) {
+        let name = one.resource_name_filter.unwrap_or("*");
+        match result {
+            Ok(rules) if rules.is_empty() => {
+                noted.push((format!("no rule about {name}"), ErrorCode::None));
+            }
+            Ok(rules) => noted.extend(rules.iter().map(|it| (it.to_string(), ErrorCode::None))),
+            Err(refusal) => noted.push((name.to_owned(), refusal.code)),
+        }
+    }
+    request.note_codes(noted.iter().map(|(words, code)| (words.as_str(), *code)));
     let filter_results = results.iter().map(|result| match result {
         Ok(removed) => DeleteAclsFilterResult {
             matching_acls: removed.iter().map(matching).collect(),

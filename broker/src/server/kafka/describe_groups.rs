@@ -8,7 +8,7 @@ use protocol::kafka::describe_groups::{
 };
 use protocol::metadata::acl::{Operation, ResourceType};
 
-use super::{Broken, Request};
+use super::{Broken, Request, once_each};
 use crate::coordinators::groups::{self, Seen};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
@@ -17,7 +17,7 @@ use crate::server::rights::Rights;
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeGroupsRequest<'_>>()?;
     let mut found = Vec::with_capacity(body.groups.len());
-    for group in &body.groups {
+    for group in once_each(&body.groups) {
         let seen = match rights.may(Operation::Describe, ResourceType::Group, group) {
             true => groups::describe(&request.shard, group).await,
             false => Err(ErrorCode::GroupAuthorizationFailed),
@@ -26,7 +26,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             Err(ErrorCode::GroupIdNotFound) => Some(format!("Group {group} not found.")),
             Ok(_) | Err(_) => None,
         };
-        found.push((*group, seen, message));
+        found.push((group, seen, message));
     }
     let asked = body.include_authorized_operations;
     let old = request.version.number < 6;

@@ -36,7 +36,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let body = request.decode::<DescribeShareGroupOffsetsRequest<'_>>()?;
     let image = request.shard.view.image();
     let mut groups = Vec::with_capacity(body.groups.len());
-    for group in &body.groups {
+    let mut seen = BTreeSet::new();
+    for group in body.groups.iter().filter(|group| seen.insert(group.group_id)) {
         groups.push(describe(&request.shard, rights, &image, group).await);
     }
     if body.with_work {

@@ -8,7 +8,7 @@ use protocol::kafka::describe_transactions::{
 };
 use protocol::metadata::acl::{Operation, ResourceType};
 
-use super::{Broken, Request};
+use super::{Broken, Request, once_each};
 use crate::coordinators::transactions;
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
@@ -16,14 +16,15 @@ use crate::server::rights::Rights;
 /// Describes each.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeTransactionsRequest<'_>>()?;
-    let mut found = Vec::with_capacity(body.transactional_ids.len());
-    for id in &body.transactional_ids {
+    let ids = once_each(&body.transactional_ids);
+    let mut found = Vec::with_capacity(ids.len());
+    for id in &ids {
         found.push(match rights.may(Operation::Describe, ResourceType::TransactionalId, id) {
             true => transactions::describe(&request.shard, id).await,
             false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         });
     }
-    let states = body.transactional_ids.iter().zip(&found).map(|(id, found)| match found {
+    let states = ids.iter().zip(&found).map(|(id, found)| match found {
         Err(code) => TransactionState {
             error_code: *code,
             transactional_id: id,

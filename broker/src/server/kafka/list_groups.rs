@@ -2,6 +2,8 @@
 //!
 //! 4 by state (KIP-518); 5 by type (KIP-848).
 
+use std::collections::BTreeSet;
+
 use protocol::ErrorCode;
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -18,15 +20,15 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         Ok(all) => (ErrorCode::None, all),
         Err(code) => (code, Vec::new()),
     };
-    let wanted = |filter: &[&str], word: &str| {
-        filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(word))
+    let set = |filter: &[&str]| filter.iter().map(|it| it.to_ascii_lowercase()).collect();
+    let (states, types) = (set(&body.states_filter), set(&body.types_filter));
+    let wanted = |filter: &BTreeSet<String>, word: &str| {
+        filter.is_empty() || filter.contains(&word.to_ascii_lowercase())
     };
     let sees_all = rights.sees(Operation::Describe, ResourceType::Cluster, CLUSTER);
     let passes = |group: &&Listed| {
         let sees = || rights.sees(Operation::Describe, ResourceType::Group, &group.id);
-        wanted(&body.states_filter, group.state)
-            && wanted(&body.types_filter, group.kind)
-            && (sees_all || sees())
+        wanted(&states, group.state) && wanted(&types, group.kind) && (sees_all || sees())
     };
     let groups = all.iter().filter(passes).map(|group| ListedGroup {
         group_id: &group.id,

@@ -2,37 +2,25 @@
 //!
 //! 1 by duration (KIP-994); 2 by a regular expression that the whole id must match (KIP-1152).
 
+use std::collections::BTreeSet;
+
 use protocol::ErrorCode;
 use protocol::kafka::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 use protocol::metadata::acl::{Operation, ResourceType};
 
-use regex::RegexBuilder;
-
 use super::{Broken, Request};
+use crate::coordinators::groups::compile_expression;
 use crate::coordinators::transactions::{self, Listed, State};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
-
-/// What a compiled pattern may take up.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Lists those that all filters let through.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ListTransactionsRequest<'_>>()?;
     let pattern = body.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
-    let compile = |pattern: &str| {
-        // What a stranger sends must not take much memory.
-        let build = |text: &str| {
-            let mut builder = RegexBuilder::new(text);
-            builder.size_limit(PATTERN_BYTES_MAX).dfa_size_limit(PATTERN_BYTES_MAX).build()
-        };
-        // By itself first: brackets of ours must not make a whole of halves.
-        build(pattern)?;
-        build(&format!(r"\A(?:{pattern})\z"))
-    };
-    let pattern = match pattern.map(compile) {
+    let pattern = match pattern.map(compile_expression) {
         Some(Err(_)) => {
             return request.answer(&ListTransactionsResponse {
                 error_code: ErrorCode::InvalidRegularExpression,
@@ -45,14 +33,15 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let unknown_state_filters: Vec<&str> =
         body.state_filters.iter().filter(|name| !is_state(name)).copied().collect();
     let now_ms = request.shard.world.wall_ms();
+    let states: BTreeSet<_> = body.state_filters.iter().copied().collect();
+    let producers: BTreeSet<_> = body.producer_id_filters.iter().copied().collect();
     let wanted = |one: &Listed| {
         let is_old = one.started_ms >= 0 && now_ms - one.started_ms > body.duration_filter;
-        (body.state_filters.is_empty() || body.state_filters.contains(&one.state.name()))
-            && (body.producer_id_filters.is_empty()
-                || body.producer_id_filters.contains(&one.producer))
+        (states.is_empty() || states.contains(one.state.name()))
+            && (producers.is_empty() || producers.contains(&one.producer))
             && (body.duration_filter < 0 || is_old)
-            && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&one.id))
             && rights.sees(Operation::Describe, ResourceType::TransactionalId, &one.id)
+            && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&one.id))
     };
     let listed = transactions::list(&request.shard).await;
     let error_code = listed.as_ref().err().copied().unwrap_or(ErrorCode::None);

@@ -46,7 +46,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             Asked::Name(_) | Asked::Id(_) | Asked::Nothing => None,
         });
         let missing = names.collect();
-        failed = create_allowed(&request.shard, rights, missing).await;
+        failed = create_allowed(&request.shard, rights, request.account.as_deref(), missing).await;
     }
 
     let shard = &request.shard;

@@ -3,6 +3,8 @@
 //! 2 all topics, error of the group; 7 an offset that an open transaction may change is an error if the client wants stable
 //! ones (KIP-447); 8 many groups; 10 topics by id. Only what is on disk is told.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use protocol::kafka::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -67,6 +69,12 @@ async fn fetch_allowed(
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let image = request.shard.view.image();
+    // Each once: an offset may have kilobytes of metadata.
+    let mut seen: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+    for (name, indexes) in fetch.topics.iter_mut().flatten() {
+        let seen = seen.entry(name).or_default();
+        indexes.retain(|index| seen.insert(*index));
+    }
     let mut refused = Fetched::new();
     if let Some(topics) = &mut fetch.topics
         && rights.are_checked()
@@ -105,14 +113,24 @@ struct Told {
     code: ErrorCode,
 }
 
+impl Told {
+    const fn error(code: ErrorCode) -> Self {
+        Self { topics: Vec::new(), unknown: Vec::new(), code }
+    }
+}
+
 async fn many(
     request: &Request,
     rights: &Rights,
     body: &OffsetFetchRequest<'_>,
 ) -> Result<Answer, Broken> {
     let mut told = Vec::with_capacity(body.groups.len());
+    let mut seen = BTreeSet::new();
     for group in &body.groups {
-        told.push(ask(request, rights, group, body.require_stable).await);
+        told.push(match seen.insert(group.group_id) {
+            true => ask(request, rights, group, body.require_stable).await,
+            false => Told::error(ErrorCode::InvalidRequest),
+        });
     }
     let groups = body.groups.iter().zip(&told).map(|(group, told)| {
         let known = told.topics.iter().map(|(name, id, partitions)| OffsetFetchResponseTopics {
@@ -165,7 +183,7 @@ async fn ask(
     let member = (request.version.number >= 9).then_some(member);
     let fetch = Fetch { group: group.group_id.to_owned(), topics: wanted, member, must_be_stable };
     match fetch_allowed(request, rights, fetch).await {
-        Err(code) => Told { topics: Vec::new(), unknown: Vec::new(), code },
+        Err(code) => Told::error(code),
         Ok(found) => {
             let id = |name: &str| image.topic_id(name);
             let topics = found.into_iter().filter_map(|(name, partitions)| {

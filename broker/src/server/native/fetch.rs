@@ -65,7 +65,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         }
         head => head?,
     };
-    if let Some(account) = request.connection.account("") {
+    if let Some(account) = &request.account {
         let bytes = found.iter().map(|found| found.bytes).sum();
         account.consumed(shard.world.now(), bytes);
     }

@@ -52,7 +52,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             .collect();
         let image = shard.view.image();
         let missing = names.into_iter().filter(|name| image.topic_id(name).is_none()).collect();
-        failed = create_allowed(shard, &request.rights, missing).await;
+        failed = create_allowed(shard, &request.rights, request.account.as_deref(), missing).await;
     }
     let image = shard.view.image();
     let (listed, next_after) = if body.all() {

@@ -56,7 +56,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     appending.dispatch(shard);
     shard.metrics.time(Stage::ProduceOrdered, appending.ordered_at().since(request.arrived));
 
-    if let Some(account) = request.connection.account("") {
+    if let Some(account) = &request.account {
         account.produced(shard.world.now(), request.bytes.len());
     }
     if acks == Some(Acks::None) {

@@ -68,7 +68,7 @@ impl Consumer {
         let owned = by_name(&told.owned_partitions, topics);
         let time = join.rebalance_timeout;
         let subscribed = self.describe_classic(&id, join, version, &told);
-        if self.look_at_topics(now, topics, subscribed) || subscribed || self.epoch == 0 {
+        if self.look_at_topics(topics, subscribed) || subscribed || self.epoch == 0 {
             self.raise_epoch();
         }
         if self.epoch > self.target_epoch {

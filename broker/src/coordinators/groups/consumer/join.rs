@@ -77,7 +77,8 @@ impl Consumer {
         let (said_epoch, owned) = (beat.epoch, beat.owned.clone());
         let (session, interval) = (beat.session, beat.interval);
         let subscribed = self.update(&id, beat);
-        if self.look_at_topics(now, topics, subscribed) || subscribed || self.epoch == 0 {
+        self.search_again(now, topics);
+        if self.look_at_topics(topics, subscribed) || subscribed || self.epoch == 0 {
             self.raise_epoch();
         }
         if self.epoch > self.target_epoch {

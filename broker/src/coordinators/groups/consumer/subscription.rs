@@ -24,7 +24,7 @@ pub(crate) trait Topics {
     fn find(&self, name: &str) -> Option<(TopicId, u32)>;
     /// A topic's name, by its id.
     fn name(&self, id: TopicId) -> Option<Rc<str>>;
-    /// Every topic's name.
+    /// The name of every topic that who asks may know of.
     fn each(&self, visit: &mut dyn FnMut(&Rc<str>));
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Found {
 
 impl Found {
     fn search(expression: &str, topics: &dyn Topics) -> Result<Self, Refusal> {
-        let expression = compile(expression)?;
+        let expression = compile_expression(expression)?;
         let mut names = Vec::new();
         topics.each(&mut |name| {
             if expression.is_match(name) {
@@ -49,16 +49,11 @@ impl Found {
     }
 }
 
-/// Whether a member may bring this expression.
+/// An expression of a client that matches whole names.
 ///
 /// # Errors
 /// It is none, or too large.
-pub(crate) fn check_expression(expression: &str) -> Result<(), Refusal> {
-    compile(expression).map(|_compiled| ())
-}
-
-/// An expression that matches whole names.
-fn compile(expression: &str) -> Result<Regex, Refusal> {
+pub(crate) fn compile_expression(expression: &str) -> Result<Regex, Refusal> {
     let refused = Refusal {
         code: ErrorCode::InvalidRegularExpression,
         message: "SubscribedTopicRegex is not a valid regular expression, or too large.",
@@ -92,27 +87,26 @@ impl Consumer {
         }
     }
 
-    /// Looks whether the topics that are read have changed since the group last looked.
-    pub(super) fn look_at_topics(
-        &mut self,
-        now: Now,
-        topics: &dyn Topics,
-        subscribed: bool,
-    ) -> bool {
-        let version = topics.version();
-        let outdated = self.expressions.values().any(|found| found.version != version);
-        let search = outdated && now.at >= self.find_again;
-        if self.seen == Some(version) && !subscribed && !search {
-            return false;
+    /// Tries the expressions on topics that are new. As in Kafka, by the rights of the member whose heartbeat it is.
+    pub(super) fn search_again(&mut self, now: Now, topics: &dyn Topics) {
+        let outdated = self.expressions.values().any(|found| found.version != topics.version());
+        if !outdated || now.at < self.find_again {
+            return;
         }
-        if search {
-            self.find_again = now.at + FIND_AGAIN;
-            for (expression, found) in &mut self.expressions {
-                // It was compiled before, so it can be again.
-                if let Ok(newer) = Found::search(expression, topics) {
-                    *found = newer;
-                }
+        (self.seen, self.find_again) = (None, now.at + FIND_AGAIN);
+        for (expression, found) in &mut self.expressions {
+            // It was compiled before, so it can be again.
+            if let Ok(newer) = Found::search(expression, topics) {
+                *found = newer;
             }
+        }
+    }
+
+    /// Looks whether the topics that are read have changed since the group last looked.
+    pub(super) fn look_at_topics(&mut self, topics: &dyn Topics, subscribed: bool) -> bool {
+        let version = topics.version();
+        if self.seen == Some(version) && !subscribed {
+            return false;
         }
         if subscribed {
             self.drop_unused_expressions();
@@ -184,7 +178,9 @@ mod tests {
     #[test]
     fn an_expression_matches_whole_names_only() {
         let matches = |expression: &str, name: &str| {
-            compile(expression).map(|compiled| compiled.is_match(name)).map_err(|told| told.code)
+            compile_expression(expression)
+                .map(|compiled| compiled.is_match(name))
+                .map_err(|told| told.code)
         };
         assert_eq!(matches("orders.*", "orders-v2"), Ok(true));
         assert_eq!(matches("orders", "orders-v2"), Ok(false));
