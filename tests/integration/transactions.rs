@@ -35,6 +35,7 @@ use crate::wire::{Client, Server};
 mod ends;
 mod limits;
 mod markers;
+mod members;
 mod random;
 mod tools;
 
@@ -208,6 +209,11 @@ impl Producer {
 
     /// Commits how far the group `g` has read `t`.
     fn commit_offset(&mut self, offset: i64) -> ErrorCode {
+        self.commit_offset_as(("", -1), offset)
+    }
+
+    /// The same for a member, in a generation or epoch.
+    fn commit_offset_as(&mut self, (member_id, epoch): (&str, i32), offset: i64) -> ErrorCode {
         if self.dialect == Dialect::Classic {
             let added = patiently(|| {
                 let request = AddOffsetsToTxnRequest {
@@ -238,6 +244,8 @@ impl Producer {
                 group_id: "g",
                 producer_id: self.producer,
                 producer_epoch: self.epoch,
+                member_id,
+                generation_id_or_member_epoch: epoch,
                 topics,
                 ..TxnOffsetCommitRequest::default()
             };

@@ -76,6 +76,8 @@ pub(crate) struct Connection {
     pub(crate) challenge: Cell<Option<Challenge>>,
     /// Whether it has.
     pub(crate) is_broker: Cell<bool>,
+    /// When it last asked something in Kafka's words by the native protocol, or connected.
+    pub(crate) last_call: Cell<Nanos>,
     /// If another broker copies over it.
     session: OnceCell<Rc<Session>>,
 }
@@ -155,6 +157,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         greeted: Cell::new(false),
         challenge: Cell::new(None),
         is_broker: Cell::new(false),
+        last_call: Cell::new(shard.world.now()),
         session: OnceCell::new(),
         shard: Rc::clone(&shard),
     });

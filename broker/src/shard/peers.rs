@@ -1,6 +1,7 @@
 //! Connections of a shard to other brokers of its cluster, and what it asks them in Kafka's own words.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,11 +9,12 @@ use client::{ClientError, Peer, PeerConfig};
 use protocol::kafka::Request;
 use protocol::metadata::record::MemberKey;
 use protocol::native::kafka_call::{Answer, Call};
-use protocol::native::{Frame, produce};
+use protocol::native::{Encoder, Frame, FrameError, produce};
 use protocol::reader::Reader;
 use protocol::wire::Wire;
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::Map;
+use runtime::sync::Semaphore;
 
 use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::{Shard, membership};
@@ -20,6 +22,10 @@ use crate::shard::{Shard, membership};
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The other broker waits for its replicas, and no longer than this.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
+/// A call that is read so soon after the one before on its connection is still waited for: it was sent after that one was answered.
+pub(crate) const STILL_AWAITED: Duration = ANSWER_MAX.saturating_sub(Duration::from_secs(5));
+/// Calls of one shard to one broker that are under way at a time.
+const CALLS_MAX: u64 = 16;
 
 /// Connects to a broker of the cluster.
 ///
@@ -73,9 +79,15 @@ async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Resu
     Ok(())
 }
 
-/// One connection to each broker that was asked something.
+/// The connections to each broker that was asked something.
 #[derive(Default)]
-pub(crate) struct Peers(RefCell<Map<BrokerId, Peer>>);
+pub(crate) struct Peers(RefCell<Map<BrokerId, Rc<Pool>>>);
+
+/// A connection is served in order, so it carries one call at a time: a partition that cannot commit holds up no other.
+struct Pool {
+    idle: RefCell<Vec<Peer>>,
+    calls: Semaphore,
+}
 
 impl Peers {
     /// Asks another broker, and gives what `read` makes of the response.
@@ -93,18 +105,11 @@ impl Peers {
         let mut body = Vec::new();
         request.encode(&mut body, version).map_err(|_too_long| ErrorCode::InvalidRequest)?;
         let call = Call { api: Q::API.key(), version: version.number };
-        let peer = self.peer(shard, broker).await.map_err(|error| {
-            tracing::debug!(%broker, error, "a broker cannot be asked");
-            ErrorCode::NetworkException
-        })?;
         let bytes = body.len();
-        let answer = peer.call(ANSWER_MAX, vec![Bytes::from(body)], |correlation, encoder| {
+        let answer = self.call(shard, broker, Bytes::from(body), |correlation, encoder| {
             call.encode(bytes, correlation, encoder)
         });
-        let answer = answer.await.map_err(|error| {
-            tracing::debug!(%broker, %error, "a broker did not answer");
-            ErrorCode::NetworkException
-        })?;
+        let answer = answer.await?;
         let wrong = |_error| ErrorCode::UnknownServerError;
         let frame = Frame::parse(&answer).map_err(wrong)?;
         Answer::read(&frame).map_err(wrong)?;
@@ -124,12 +129,11 @@ impl Peers {
         batch: Bytes,
     ) -> Result<(), ErrorCode> {
         const ALL: i16 = -1;
-        let peer = self.peer(shard, broker).await.map_err(|_error| ErrorCode::NetworkException)?;
         let batch_bytes =
             u32::try_from(batch.len()).map_err(|_error| ErrorCode::MessageTooLarge)?;
         let entries = [produce::Entry { partition, batch_bytes }];
         let timeout_ms = i32::try_from(ANSWER_MAX.as_millis()).unwrap_or(i32::MAX) / 2;
-        let answer = peer.call(ANSWER_MAX, vec![batch], move |correlation, encoder| {
+        let answer = self.call(shard, broker, batch, move |correlation, encoder| {
             let request = produce::Request {
                 acks: ALL,
                 timeout_ms,
@@ -138,7 +142,7 @@ impl Peers {
             };
             request.encode(correlation, encoder)
         });
-        let answer = answer.await.map_err(|_error| ErrorCode::NetworkException)?;
+        let answer = answer.await?;
         let wrong = |_error| ErrorCode::UnknownServerError;
         let frame = Frame::parse(&answer).map_err(wrong)?;
         let mut outcomes = produce::AnswerView::read(&frame).map_err(wrong)?.outcomes();
@@ -149,13 +153,32 @@ impl Peers {
         }
     }
 
-    async fn peer(&self, shard: &Shard, broker: BrokerId) -> Result<Peer, String> {
-        let known = self.0.borrow().get(&broker).filter(|peer| peer.is_alive()).cloned();
-        if let Some(peer) = known {
-            return Ok(peer);
+    async fn call(
+        &self,
+        shard: &Shard,
+        broker: BrokerId,
+        payload: Bytes,
+        encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
+    ) -> Result<Bytes, ErrorCode> {
+        let failed = |error: String| {
+            tracing::debug!(%broker, error, "a broker did not answer");
+            ErrorCode::NetworkException
+        };
+        let new = || Rc::new(Pool { idle: RefCell::default(), calls: Semaphore::new(CALLS_MAX) });
+        let pool = Rc::clone(self.0.borrow_mut().entry(broker).or_insert_with(new));
+        let turn = shard.world.timeout(ANSWER_MAX, pool.calls.acquire(1)).await;
+        let _turn = turn.map_err(|_elapsed| failed("too many calls wait for it".to_owned()))?;
+        let idle = std::iter::from_fn(|| pool.idle.borrow_mut().pop()).find(Peer::is_alive);
+        let peer = match idle {
+            Some(peer) => peer,
+            None => connect(shard, broker).await.map_err(failed)?,
+        };
+        let answer = peer.call(ANSWER_MAX, vec![payload], encode).await;
+        match &answer {
+            Ok(_) | Err(ClientError::Refused { .. }) => pool.idle.borrow_mut().push(peer),
+            // The others lead to the same place, and each would take as long to find that out.
+            Err(_) => pool.idle.borrow_mut().clear(),
         }
-        let peer = connect(shard, broker).await?;
-        self.0.borrow_mut().insert(broker, peer.clone());
-        Ok(peer)
+        answer.map_err(|error| failed(error.to_string()))
     }
 }

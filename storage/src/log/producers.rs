@@ -214,10 +214,10 @@ impl Producers {
         }
     }
 
-    /// Forgets producers not seen since `before_ms`; returns how many.
-    pub(crate) fn expire(&mut self, before_ms: i64) -> usize {
+    /// Forgets producers not seen since `before_ms`, unless one `stays`; returns how many.
+    pub(crate) fn expire(&mut self, before_ms: i64, stays: impl Fn(i64) -> bool) -> usize {
         let before = self.0.len();
-        self.0.retain(|_, producer| producer.seen_ms >= before_ms);
+        self.0.retain(|id, producer| producer.seen_ms >= before_ms || stays(*id));
         before - self.0.len()
     }
 

@@ -296,6 +296,12 @@ impl Log {
         })
     }
 
+    /// Whether the log, cut back to `end`, would still know which transactions are open there. Of those whose markers were
+    /// committed it does not remember enough; only an unclean election cuts so deep.
+    pub fn knows_transactions_at(&self, end: Offset) -> bool {
+        end >= self.high_watermark() || self.with_state(|state| state.transactions.is_empty())
+    }
+
     /// The epoch of a producer's open transaction.
     pub fn open_transaction(&self, producer: ProducerId) -> Option<ProducerEpoch> {
         let open = self.with_state(|state| state.transactions.open(producer.get()))?;

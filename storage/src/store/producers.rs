@@ -23,7 +23,11 @@ impl Inner {
         let mut seen: Vec<(i64, u32, i64)> = Vec::with_capacity(self.producers.get());
         for log in logs.values().filter(|log| !log.is_going()) {
             log.with_state(|state| {
-                seen.extend(state.producers.iter().map(|(id, it)| (it.seen_ms, log.id(), id)));
+                seen.extend(state.producers.iter().map(|(id, it)| {
+                    // One in a transaction goes last: its retry would be committed twice.
+                    let seen_ms = state.transactions.open(id).map_or(it.seen_ms, |_| i64::MAX);
+                    (seen_ms, log.id(), id)
+                }));
             });
         }
         let forgotten = seen.len().div_ceil(10);
@@ -44,11 +48,12 @@ impl Inner {
         self.producers.set(self.producers.get().saturating_sub(count));
     }
 
-    /// Forgets producers of a log that were silent for too long.
+    /// Forgets producers of a log that were silent for too long, unless their transaction is open.
     pub(crate) fn forget_silent_producers(&self, log: &Log, now_ms: i64) {
         let before_ms = now_ms.saturating_sub(self.producer_silence_max_ms.get());
         let forgotten = log.with_state_mut(|state| {
-            let forgotten = state.producers.expire(before_ms);
+            let forgotten =
+                state.producers.expire(before_ms, |id| state.transactions.open(id).is_some());
             if forgotten > 0 {
                 state.transactions.retain(|id| state.producers.knows(id));
             }

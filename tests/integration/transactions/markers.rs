@@ -1,10 +1,16 @@
 //! A transaction completes whatever has become of the partition that waits for its marker.
 
+use protocol::kafka::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+use protocol::wire::Wire;
 use tests::cluster::Cluster;
+use tests::layout::Partition;
 
 use super::limits::{await_states, states};
 use super::*;
 use crate::fixture::{end_cluster, start_cluster};
+use crate::rights::members::{Peer, refused};
 
 /// One copy, so that the coordinator is where the test wants it.
 const SETTINGS: &str = "[defaults]\n\
@@ -35,14 +41,7 @@ fn check(fate: Fate, dialect: Dialect) {
     if dialect == Dialect::Classic {
         assert_eq!(patiently(|| producer.add()), ErrorCode::None);
     }
-    let coordinator = std::mem::replace(&mut producer.client, connect(&cluster, 1));
-    let sent = patiently(|| match producer.produce("1") {
-        // It may hear a moment later than others that it leads.
-        ErrorCode::NotLeaderOrFollower => ErrorCode::NotEnoughReplicas,
-        code => code,
-    });
-    assert_eq!(sent, ErrorCode::None);
-    producer.client = coordinator;
+    send_to(&cluster, 1, &mut producer, "1");
 
     let mut commit_in_vain = || {
         assert_eq!(producer.end(true), ErrorCode::None);
@@ -100,4 +99,106 @@ fn a_marker_follows_a_partition_that_has_moved() {
 #[test]
 fn a_topic_that_is_deleted_needs_no_marker() {
     DIALECTS.into_iter().for_each(|it| check(Fate::TopicIsDeleted, it));
+}
+
+/// Its sender may have given up, sent it again, and let the next transaction begin.
+#[test]
+fn a_marker_that_may_have_been_held_up_counts_only_when_it_is_sent_again() {
+    if is_foreign() {
+        return;
+    }
+    let server = server();
+    let mut coordinator = Peer::connect(server.plan.native);
+    let mut producer = Producer::begin(&server, "a", Dialect::Classic, 60_000);
+    assert_eq!(producer.send("1"), ErrorCode::None);
+    let markers = vec![WritableTxnMarker {
+        producer_id: producer.producer,
+        producer_epoch: producer.epoch,
+        transaction_result: true,
+        topics: vec![WritableTxnMarkerTopic { name: "t", partition_indexes: vec![0] }],
+        ..WritableTxnMarker::default()
+    }];
+    let (api, mut body) = (Api::WriteTxnMarkers, Vec::new());
+    WriteTxnMarkersRequest { markers }.encode(&mut body, api.newest()).unwrap();
+    let mut send = || coordinator.call(api.key(), api.newest().number, &body);
+    std::thread::sleep(Duration::from_millis(10_100));
+    assert_eq!(refused(&send()), ErrorCode::RequestTimedOut);
+    assert_eq!(settled_values(&server), [""; 0]);
+    send();
+    assert_eq!(settled_values(&server), ["1"]);
+}
+
+/// A producer whose coordinator is the first broker writes a record to the leader of its partition.
+fn send_to(cluster: &Cluster, leader: usize, producer: &mut Producer, value: &str) {
+    let coordinator = std::mem::replace(&mut producer.client, connect(cluster, leader));
+    let sent = patiently(|| match producer.produce(value) {
+        // It may hear a moment later than others that it leads.
+        ErrorCode::NotLeaderOrFollower => ErrorCode::NotEnoughReplicas,
+        code => code,
+    });
+    assert_eq!(sent, ErrorCode::None);
+    producer.client = coordinator;
+}
+
+/// Three brokers: the coordinator on the first, the first partition of `t` on the other two, its second on the first two.
+fn three(name: &str) -> Option<Cluster> {
+    let cluster = start_cluster(name, 3, SETTINGS)?;
+    let mut client = connect(&cluster, 0);
+    assert_eq!(client.create("t", 2, &[("min.insync.replicas", "1")]), ErrorCode::None);
+    find_coordinator(&mut client, "a");
+    let order = |it: &Partition| match (it.topic.as_str(), it.index) {
+        ("t", 0) => vec![2, 3],
+        ("t", _) => vec![2, 1],
+        _ => vec![1],
+    };
+    cluster.prefer(PATIENCE, order).unwrap();
+    Some(cluster)
+}
+
+#[test]
+fn a_partition_that_cannot_commit_holds_up_no_other_marker() {
+    let Some(mut cluster) = three("markers-side-by-side") else { return };
+    let mut producers = [("a", 0), ("b", 1)].map(|(id, partition)| {
+        let producer = Producer::over(connect(&cluster, 0), id, Dialect::EpochEach, 60_000);
+        let mut producer = Producer { partition, ..producer };
+        send_to(&cluster, 1, &mut producer, "1");
+        producer
+    });
+    // Without a controller the follower stays in sync.
+    cluster.coordinators[0].pause().unwrap();
+    cluster.brokers[2].pause().unwrap();
+    let began = Instant::now();
+    for producer in &mut producers {
+        assert_eq!(producer.end(true), ErrorCode::None);
+    }
+    await_states(&mut connect(&cluster, 0), &["a PrepareCommit", "b CompleteCommit"]);
+    assert!(began.elapsed() < Duration::from_secs(9), "one try for the other marker takes 10 s");
+    cluster.coordinators[0].resume().unwrap();
+    cluster.brokers[2].resume().unwrap();
+    await_states(&mut connect(&cluster, 0), &["a CompleteCommit", "b CompleteCommit"]);
+    end_cluster(cluster);
+}
+
+#[test]
+fn a_marker_that_an_unclean_election_takes_leaves_its_transaction_open_on_every_replica() {
+    let Some(mut cluster) = three("markers-unclean") else { return };
+    let mut producer = Producer::over(connect(&cluster, 0), "a", Dialect::EpochEach, 60_000);
+    send_to(&cluster, 1, &mut producer, "aborted");
+    cluster.brokers[2].stop().unwrap();
+    assert_eq!(producer.end(false), ErrorCode::None);
+    send_to(&cluster, 1, &mut producer, "lost");
+    assert_eq!(producer.end(true), ErrorCode::None);
+    await_states(&mut connect(&cluster, 0), &["a CompleteCommit"]);
+    cluster.brokers[1].stop().unwrap();
+    cluster.brokers[2].start().unwrap();
+    cluster.corelog(&["cluster", "elect", "--unclean", "t:0"]).unwrap();
+    cluster.brokers[1].start().unwrap();
+    cluster.prefer(PATIENCE, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
+    let mut reader = connect(&cluster, 1);
+    let deadline = Instant::now() + PATIENCE;
+    while latest(&mut reader, 0) != 1 {
+        assert!(Instant::now() < deadline, "it does not lead");
+    }
+    assert_eq!(read(&mut reader, true), Seen { values: vec![], ends: (0, 1) });
+    end_cluster(cluster);
 }

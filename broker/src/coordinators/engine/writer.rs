@@ -171,7 +171,12 @@ impl<T> Writer<T> {
                 self.changed.notified().await;
                 continue;
             }
+            if !matches!(entries[0].kind, Kind::End(_)) {
+                shard.room().await;
+            }
             let outcome = match entries[0].kind {
+                // This broker may lead the next epoch, too, with a machine that would never hear of these records.
+                _ if self.closed.get() => Err(ErrorCode::NotCoordinator),
                 Kind::End(end) => end_transaction(shard, partition, &end).await,
                 kind => append(shard, partition, kind, &entries).await,
             };
@@ -226,7 +231,6 @@ async fn append<T>(
     let mut bytes = Vec::new();
     builder.build(&mut bytes).map_err(too_large)?;
     let frame = Bytes::from(bytes);
-    shard.room().await;
     let mut appending = Appending::new(Acks::InSync, Author::Broker);
     appending.wait_at_most(COMMIT_MS_MAX);
     appending.append(shard, partition, &frame, &frame);

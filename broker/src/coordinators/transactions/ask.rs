@@ -151,7 +151,11 @@ async fn answered(
             }
             None => {
                 home.forget_asker(asker);
-                return Err(ErrorCode::InvalidProducerIdMapping);
+                // A new id may be tidied away while it waits for its producer id; then it is asked for again.
+                return Err(match fresh {
+                    Some(_) => ErrorCode::ConcurrentTransactions,
+                    None => ErrorCode::InvalidProducerIdMapping,
+                });
             }
         }
     }

@@ -174,6 +174,10 @@ impl Copy {
                     }
                 }
             },
+            Next::Truncate(to) if !self.log.knows_transactions_at(to) => {
+                tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; it is copied anew");
+                self.begin_anew(shard, copier);
+            }
             Next::Truncate(to) => {
                 let end = self.log.log_end_offset();
                 tracing::info!(partition = %self.id, %epoch, %end, %to, "log diverged from its leader; truncating");

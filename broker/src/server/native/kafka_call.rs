@@ -26,10 +26,13 @@ use crate::server::kafka::{
     serve_carried, share_group_state, write_txn_markers,
 };
 use crate::shard::membership;
+use crate::shard::peers::STILL_AWAITED;
 
 /// Answers with the response's body behind the head.
 pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let call = Call::read(&request.frame)?;
+    let now = request.shard.world.now();
+    let quiet = now.since(request.connection.last_call.replace(now));
     if call.api == membership::PROVE {
         return prove(request, call);
     }
@@ -54,6 +57,11 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         }
         Api::WriteTxnMarkers => {
             let body: WriteTxnMarkersRequest<'_> = decode(body, version)?;
+            // Without an epoch for each transaction, a marker that its sender has given up and sent again would end the next one.
+            if quiet > STILL_AWAITED && body.markers.iter().any(|it| it.transaction_version < 2) {
+                let message = "this marker may have been held up; send it again if it still counts";
+                return Err(Fault::refused(ErrorCode::RequestTimedOut, message));
+            }
             encode(&write_txn_markers::respond(shard, &body).await, version)?
         }
         Api::ListOffsets => {

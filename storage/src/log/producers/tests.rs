@@ -49,8 +49,9 @@ fn a_new_epoch_starts_over_and_fences_the_old() {
 fn a_producer_that_is_unknown_goes_on_with_any_number_and_is_known_from_there() {
     let mut producers = Producers::default();
     append(&mut producers, &stamp(3, 0, 4), 0);
-    assert_eq!(producers.expire(100), 0);
-    assert_eq!(producers.expire(101), 1);
+    assert_eq!(producers.expire(100, |_| false), 0);
+    assert_eq!(producers.expire(101, |_| true), 0);
+    assert_eq!(producers.expire(101, |_| false), 1);
     // Even an older epoch: nobody knows of a newer one.
     append(&mut producers, &stamp(2, 70, 71), 5);
     let again = producers.admit(&stamp(2, 70, 71));
