@@ -364,6 +364,8 @@ impl Link {
             let known = image.broker(shard.node.broker_id);
             let known = known.filter(|it| it.epoch == self.epoch.get()).map(|it| it.state);
             if [Some(self.standing.borrow().state), known].contains(&Some(BrokerState::Serving)) {
+                let version = image.version();
+                self.standing.borrow_mut().answered(BrokerState::Serving, version, version);
                 shard.replication.followers.set_counts_until(began + FENCED_AFTER);
                 return;
             }
@@ -411,7 +413,8 @@ impl Link {
         // Clients of the only broker there is cannot be sent to another.
         let has_others = shard.view.image().brokers().nth(1).is_some();
         let is_silent = has_others && shard.world.now().since(heard) > CUT_OFF_AFTER;
-        let is_cut_off = self.standing.borrow_mut().look_around(is_silent) && has_others;
+        let is_cut_off =
+            self.standing.borrow_mut().look_around(shard.world.now(), is_silent) && has_others;
         if is_cut_off != self.is_cut_off.get() {
             if is_cut_off {
                 tracing::warn!("isolated from the cluster; redirecting clients");

@@ -14,7 +14,7 @@ const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(5);
 /// A failure is forgotten after this time.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
-/// Failures that are remembered. Beyond that each takes the longest time.
+/// Failures that are remembered. Beyond that the oldest is forgotten.
 const REMEMBERED_MAX: usize = 4096;
 /// Names that begin with the same so many bytes count as one.
 const NAME_BYTES_MAX: usize = 128;
@@ -38,9 +38,9 @@ impl Logins {
     pub(crate) fn failed(&self, ip: IpAddr, user: &str, now: Nanos) -> Duration {
         let (mut failures, key) = (self.failures.borrow_mut(), key(ip, user));
         if failures.len() >= REMEMBERED_MAX && !failures.contains_key(&key) {
-            failures.retain(|_, (last, _)| now.since(*last) < FORGOTTEN_AFTER);
-            if failures.len() >= REMEMBERED_MAX {
-                return DELAY_MAX;
+            let oldest = failures.iter().min_by_key(|(_, (last, _))| *last);
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                failures.remove(&oldest);
             }
         }
         let (last, count) = failures.entry(key).or_insert((now, 0));
@@ -82,8 +82,13 @@ mod tests {
         for user in 0..REMEMBERED_MAX {
             assert_eq!(logins.failed(here, &user.to_string(), now), DELAY_MIN);
         }
+        let now = now + DELAY_MIN;
         assert_eq!(logins.failed(here, "0", now), 2 * DELAY_MIN);
-        assert_eq!(logins.failed(here, "alice", now), DELAY_MAX);
+        for user in ["alice", "bob"] {
+            assert_eq!(logins.failed(here, user, now), DELAY_MIN);
+        }
+        assert_eq!(logins.owed(here, "alice", now), Some(2 * DELAY_MIN));
+        assert_eq!(logins.failures.borrow().len(), REMEMBERED_MAX);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{ClientError, Peer, PeerConfig};
-use protocol::kafka::Request;
+use protocol::kafka::{Api, Request};
 use protocol::metadata::record::MemberKey;
 use protocol::native::kafka_call::{Answer, Call};
 use protocol::native::{Encoder, Frame, FrameError, produce};
@@ -24,8 +24,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// A call that is read so soon after the one before on its connection is still waited for: it was sent after that one was answered.
 pub(crate) const STILL_AWAITED: Duration = ANSWER_MAX.saturating_sub(Duration::from_secs(5));
-/// Calls of one shard to one broker that are under way at a time.
-const CALLS_MAX: u64 = 16;
+/// Calls of one kind to one broker that are under way at a time, shared out among the shards: their connections count for its limits.
+const CALLS_MAX: u64 = 64;
 
 /// Connects to a broker of the cluster.
 ///
@@ -81,7 +81,14 @@ async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Resu
 
 /// The connections to each broker that was asked something.
 #[derive(Default)]
-pub(crate) struct Peers(RefCell<Map<BrokerId, Rc<Pool>>>);
+pub(crate) struct Peers(RefCell<Map<(BrokerId, Lane), Rc<Pool>>>);
+
+/// Markers are repeated for as long as a partition cannot commit, and must not take the connections of other calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Lane {
+    Markers,
+    Others,
+}
 
 /// A connection is served in order, so it carries one call at a time: a partition that cannot commit holds up no other.
 struct Pool {
@@ -106,7 +113,8 @@ impl Peers {
         request.encode(&mut body, version).map_err(|_too_long| ErrorCode::InvalidRequest)?;
         let call = Call { api: Q::API.key(), version: version.number };
         let bytes = body.len();
-        let answer = self.call(shard, broker, Bytes::from(body), |correlation, encoder| {
+        let lane = if Q::API == Api::WriteTxnMarkers { Lane::Markers } else { Lane::Others };
+        let answer = self.call(shard, (broker, lane), Bytes::from(body), |correlation, encoder| {
             call.encode(bytes, correlation, encoder)
         });
         let answer = answer.await?;
@@ -133,15 +141,16 @@ impl Peers {
             u32::try_from(batch.len()).map_err(|_error| ErrorCode::MessageTooLarge)?;
         let entries = [produce::Entry { partition, batch_bytes }];
         let timeout_ms = i32::try_from(ANSWER_MAX.as_millis()).unwrap_or(i32::MAX) / 2;
-        let answer = self.call(shard, broker, batch, move |correlation, encoder| {
-            let request = produce::Request {
-                acks: ALL,
-                timeout_ms,
-                transactional_id: None,
-                entries: &entries,
-            };
-            request.encode(correlation, encoder)
-        });
+        let answer =
+            self.call(shard, (broker, Lane::Others), batch, move |correlation, encoder| {
+                let request = produce::Request {
+                    acks: ALL,
+                    timeout_ms,
+                    transactional_id: None,
+                    entries: &entries,
+                };
+                request.encode(correlation, encoder)
+            });
         let answer = answer.await?;
         let wrong = |_error| ErrorCode::UnknownServerError;
         let frame = Frame::parse(&answer).map_err(wrong)?;
@@ -156,7 +165,7 @@ impl Peers {
     async fn call(
         &self,
         shard: &Shard,
-        broker: BrokerId,
+        (broker, lane): (BrokerId, Lane),
         payload: Bytes,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Result<Bytes, ErrorCode> {
@@ -164,8 +173,9 @@ impl Peers {
             tracing::debug!(%broker, error, "a broker did not answer");
             ErrorCode::NetworkException
         };
-        let new = || Rc::new(Pool { idle: RefCell::default(), calls: Semaphore::new(CALLS_MAX) });
-        let pool = Rc::clone(self.0.borrow_mut().entry(broker).or_insert_with(new));
+        let calls = (CALLS_MAX / shard.count() as u64).max(2);
+        let new = || Rc::new(Pool { idle: RefCell::default(), calls: Semaphore::new(calls) });
+        let pool = Rc::clone(self.0.borrow_mut().entry((broker, lane)).or_insert_with(new));
         let turn = shard.world.timeout(ANSWER_MAX, pool.calls.acquire(1)).await;
         let _turn = turn.map_err(|_elapsed| failed("too many calls wait for it".to_owned()))?;
         let idle = std::iter::from_fn(|| pool.idle.borrow_mut().pop()).find(Peer::is_alive);

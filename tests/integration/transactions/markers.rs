@@ -191,7 +191,14 @@ fn a_marker_that_an_unclean_election_takes_leaves_its_transaction_open_on_every_
     await_states(&mut connect(&cluster, 0), &["a CompleteCommit"]);
     cluster.brokers[1].stop().unwrap();
     cluster.brokers[2].start().unwrap();
-    cluster.corelog(&["cluster", "elect", "--unclean", "t:0"]).unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    // There is no election before the leader is fenced.
+    while !cluster
+        .corelog(&["cluster", "elect", "--unclean", "t:0"])
+        .is_ok_and(|it| it.starts_with('1'))
+    {
+        assert!(Instant::now() < deadline, "nobody is elected");
+    }
     cluster.brokers[1].start().unwrap();
     cluster.prefer(PATIENCE, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
     let mut reader = connect(&cluster, 1);

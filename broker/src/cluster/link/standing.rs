@@ -12,12 +12,14 @@ use runtime::Nanos;
 
 /// The controller does not give up on a broker sooner after it has sent a heartbeat; it waits for 2 s.
 pub(super) const FENCED_AFTER: Duration = Duration::from_millis(1_800);
+/// Followers that keep asking for so long, while no controller answers, have no other leader: the coordinators are gone.
+const FOLLOWERS_PROVE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Doubt {
     None,
-    /// Until the controller has answered.
-    Unanswered,
+    /// From then on, until the controller has answered.
+    Unanswered(Nanos),
     /// Until the metadata is applied up to this version.
     Behind(Offset),
 }
@@ -34,11 +36,11 @@ pub(super) struct Standing {
 
 impl Standing {
     pub(super) const NEW: Self =
-        Self { state: BrokerState::Fenced, doubt: Doubt::Unanswered, is_cut_off: false };
+        Self { state: BrokerState::Fenced, doubt: Doubt::None, is_cut_off: false };
 
     /// Whether nothing says that others lead in its place.
     pub(super) fn is_in_charge(&self) -> bool {
-        self.state == BrokerState::Serving && self.doubt == Doubt::None
+        self.state != BrokerState::Fenced && self.doubt == Doubt::None
     }
 
     /// A heartbeat was answered with `state` by a controller whose metadata was at `version`.
@@ -46,7 +48,7 @@ impl Standing {
         let is_fenced = state == BrokerState::Fenced;
         self.is_cut_off |= is_fenced && self.state == BrokerState::Serving && applied < version;
         self.state = state;
-        if is_fenced || self.doubt == Doubt::Unanswered {
+        if is_fenced || matches!(self.doubt, Doubt::Unanswered(_)) {
             self.doubt = Doubt::Behind(version);
         }
         if matches!(self.doubt, Doubt::Behind(version) if applied >= version) {
@@ -57,15 +59,17 @@ impl Standing {
     /// What was due at `due` happens `now`. A process that stood still reads what was sent long ago.
     pub(super) fn note_delay(&mut self, due: Nanos, now: Nanos) {
         if now.since(due) > FENCED_AFTER {
-            self.doubt = Doubt::Unanswered;
+            self.doubt = Doubt::Unanswered(now);
         }
     }
 
     /// Whether clients are to look for other leaders; `is_silent`: nobody has been heard for long.
-    pub(super) fn look_around(&mut self, is_silent: bool) -> bool {
-        if is_silent {
-            self.doubt = Doubt::Unanswered;
-        }
+    pub(super) fn look_around(&mut self, now: Nanos, is_silent: bool) -> bool {
+        self.doubt = match self.doubt {
+            _ if is_silent => Doubt::Unanswered(now),
+            Doubt::Unanswered(since) if now.since(since) > FOLLOWERS_PROVE => Doubt::None,
+            doubt => doubt,
+        };
         self.is_cut_off = is_silent || self.is_cut_off && !self.is_in_charge();
         self.is_cut_off
     }
@@ -81,30 +85,38 @@ mod tests {
     fn serving() -> Standing {
         let mut standing = Standing::NEW;
         standing.answered(Fenced, version(5), version(4));
-        assert!(!standing.look_around(false), "one that starts is not cut off");
+        assert!(!standing.look_around(Nanos::ZERO, false), "one that starts is not cut off");
         standing.answered(Serving, version(9), version(5));
         assert!(standing.is_in_charge());
         standing
     }
 
     #[test]
+    fn without_coordinators_one_goes_on_whose_followers_are_back_for_good() {
+        let mut standing = serving();
+        assert!(standing.look_around(Nanos::ZERO, true));
+        assert!(!standing.look_around(Nanos::ZERO + 2 * FOLLOWERS_PROVE, false));
+        assert!(standing.is_in_charge());
+    }
+
+    #[test]
     fn one_that_was_cut_off_waits_for_what_was_decided_meanwhile_and_no_more() {
         let mut standing = serving();
-        assert!(standing.look_around(true));
-        assert!(standing.look_around(false), "a follower's question proves nothing");
+        assert!(standing.look_around(Nanos::ZERO, true));
+        assert!(standing.look_around(Nanos::ZERO, false), "a follower's question proves nothing");
         standing.answered(Serving, version(20), version(9));
-        assert!(standing.look_around(false));
+        assert!(standing.look_around(Nanos::ZERO, false));
         standing.answered(Serving, version(30), version(20));
-        assert!(!standing.look_around(false));
+        assert!(!standing.look_around(Nanos::ZERO, false));
     }
 
     #[test]
     fn one_that_hears_that_it_is_fenced_before_it_hears_who_leads_sends_clients_away() {
         let mut standing = serving();
         standing.answered(Fenced, version(20), version(9));
-        assert!(standing.look_around(false));
+        assert!(standing.look_around(Nanos::ZERO, false));
         standing.answered(Serving, version(21), version(9));
-        assert!(standing.look_around(false));
+        assert!(standing.look_around(Nanos::ZERO, false));
     }
 
     #[test]

@@ -269,6 +269,8 @@ impl Post<'_> {
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
             Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),
+            // The next leader copies them.
+            Err(_) if shard.is_stopping() => {}
             Err(code) => {
                 tracing::error!(%group, %partition, offset, count, queue, %code, "records are given up without a copy");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
