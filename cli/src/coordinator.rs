@@ -86,7 +86,7 @@ pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
 fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig, CliError> {
     let quorum = Quorum::parse(&args.quorum).map_err(|error| CliError::Usage(error.to_string()))?;
     let wrong = |reason: &str| {
-        CliError::Usage(format!("{:?} is no address HOST:PORT: {reason}", args.listen))
+        CliError::Usage(format!("{:?} is not a HOST:PORT address: {reason}", args.listen))
     };
     let found = args.listen.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
     let listen = found.into_iter().next().ok_or_else(|| wrong("the name has no address"))?;

@@ -43,7 +43,7 @@ pub(crate) mod states;
 mod window;
 
 pub(crate) use ask::{Acks, acknowledge, begin, leave, lose, turn};
-pub(crate) use fetch::{Part, Wish, fetch};
+pub(crate) use fetch::{Demand, Part, fetch};
 pub(crate) use keeper::{forget_here, read_here, write_here};
 pub(crate) use sessions::{Changes, FIRST, LAST, Turn, Who};
 pub(crate) use states::{Key, TOPIC};

@@ -29,7 +29,7 @@ use crate::lifecycle::directory;
 use crate::lifecycle::listeners::{self, Prepared};
 use crate::lifecycle::{jwks, users};
 use crate::partitions::replicate::Followers;
-use crate::partitions::replicate::isr::Keeper;
+use crate::partitions::replicate::isr::IsrManager;
 use crate::partitions::scrub;
 use crate::server::admin;
 use crate::server::audit;
@@ -458,7 +458,7 @@ impl Shard {
         }
         self.world.spawn(TaskClass::Serve, scrub::report(Rc::clone(&self)));
         self.world.spawn(TaskClass::Serve, audit::topic::write_all(Rc::clone(&self)));
-        self.world.spawn(TaskClass::Serve, Keeper::run(Rc::clone(&self)));
+        self.world.spawn(TaskClass::Serve, IsrManager::run(Rc::clone(&self)));
         Ok(())
     }
 

@@ -3,10 +3,10 @@
 //!
 //! ```text
 //!   the leader's broker                                     a follower's broker
-//!   Partition ── Leader                                     Copy ── Follower
+//!   Partition ── Leader                              FollowerLog ── Follower
 //!      │  ▲                                                   ▲ │
 //!      ▼  │ heard                                             │ ▼
-//!     Feed ──▶ Session ══ ReplicaFetch, one connection ══▶ Copier ──▶ log
+//!     Feed ──▶ Session ══ ReplicaFetch, one connection ══▶ Fetcher ──▶ log
 //!   (at home)  (the connection's shard)                   (one per leading broker)
 //! ```
 //! What decides is pure and stands in [`leader`] and [`follower`]: no clock, no disk, no network. The same machines run
@@ -23,9 +23,9 @@ use protocol::{BrokerId, TopicPartition};
 use runtime::{Map, Nanos, ShardId};
 
 use self::feed::Feed;
-use self::fetcher::Copier;
-use self::follower_log::Copy;
-use self::isr::Keeper;
+use self::fetcher::Fetcher;
+use self::follower_log::FollowerLog;
+use self::isr::IsrManager;
 use self::session::Session;
 use self::throttle::Pace;
 
@@ -54,10 +54,10 @@ pub(crate) struct Replication {
     /// The number of the youngest of them.
     newest_session: Cell<u64>,
     /// What is copied to here, and by whom.
-    copies: RefCell<Map<TopicPartition, Rc<Copy>>>,
-    copiers: RefCell<BTreeMap<BrokerId, Rc<Copier>>>,
+    copies: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
+    fetchers: RefCell<BTreeMap<BrokerId, Rc<Fetcher>>>,
     /// Looks after the in-sync sets of what is led here.
-    pub(crate) keeper: Keeper,
+    pub(crate) isr_manager: IsrManager,
     pub(crate) followers: Arc<Followers>,
 }
 
@@ -106,8 +106,8 @@ impl Replication {
             sessions: RefCell::default(),
             newest_session: Cell::default(),
             copies: RefCell::default(),
-            copiers: RefCell::default(),
-            keeper: Keeper::default(),
+            fetchers: RefCell::default(),
+            isr_manager: IsrManager::default(),
             followers,
         }
     }

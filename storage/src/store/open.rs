@@ -18,7 +18,7 @@ use crate::journal::scan::RingScan;
 use crate::journal::superblock::{Anchor, BadPage, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, RING_SLOTS_MAX, SUPERBLOCK_COPIES};
 use crate::log::disk::ReadCache;
-use crate::manifest::{Manifest, manifest_path};
+use crate::manifest::Manifest;
 use crate::store::catch_up::CatchUp;
 use crate::store::files::{OpenFiles, Paths};
 use crate::store::gather::Gathers;
@@ -59,7 +59,7 @@ pub(crate) async fn open(
     init::check(&config)?;
     let started = world.now();
     let mut report = RecoveryReport::default();
-    let manifest = touch_manifest(&world, &config.dir).await?;
+    let manifest = Manifest::read(&world, &config.dir).await?;
     let recovered = recover(&world, config, &manifest, &mut report).await?;
     let Recovered { inner, chain, found, damaged } = recovered;
     begin(&inner, &chain, &report).await?;
@@ -139,23 +139,6 @@ fn fence_error(inner: &Inner) -> OpenError {
         Some(reason) => OpenError::Fenced(reason),
         None => OpenError::Journal("the store ended while it was opened"),
     }
-}
-
-/// The manifest is the first file an executor opens: it is whole and written, and tells how the
-/// device is driven.
-async fn touch_manifest(world: &World, dir: &Path) -> Result<Manifest, OpenError> {
-    let path = manifest_path(dir);
-    match world.disk().open(&path, OpenOptions::default()).await {
-        Ok(file) => {
-            file.read_at(0, PAGE_BYTES).await.map_err(io_error("read", &path))?;
-            file.close().await.map_err(io_error("close", &path))?;
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(OpenError::Manifest("missing"));
-        }
-        Err(error) => return Err(OpenError::Io { what: "open", path, error }),
-    }
-    Manifest::read(world, dir).await
 }
 
 /// The superblock and the checkpoint it names; a new journal if there is none.

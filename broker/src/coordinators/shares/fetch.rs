@@ -33,7 +33,7 @@ const ROUNDS_MAX: usize = 100;
 
 /// Who wants how much.
 #[derive(Debug, Clone)]
-pub(crate) struct Wish {
+pub(crate) struct Demand {
     pub(crate) who: Who,
     pub(crate) records: i64,
     /// No more than that, even if a batch has more.
@@ -128,21 +128,21 @@ impl Sent {
 /// that leaves. Gives a part for each partition, in order, and the memory that they take.
 pub(crate) async fn fetch(
     shard: &Rc<Shard>,
-    wish: &Wish,
+    demand: &Demand,
     partitions: &[TopicPartition],
     client: &Rc<Patience>,
 ) -> (Vec<Part>, Option<Permit>) {
-    let most = wish.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
+    let most = demand.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
     let mut waited = false;
     loop {
         let mut loan = shard.fetch_memory.acquire(most).await;
-        let parts = take_all(shard, wish, partitions, waited).await;
+        let parts = take_all(shard, demand, partitions, waited).await;
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
         let any = |part: &Part| {
             part.error != ErrorCode::None || !part.acquired.is_empty() || part.seen.has_left
         };
         let is_over =
-            shard.world.now() >= wish.deadline || shard.is_stopping() || client.has_left();
+            shard.world.now() >= demand.deadline || shard.is_stopping() || client.has_left();
         if parts.iter().any(any) || is_over {
             shard.metrics.add(Count::FetchBytes, bytes as u64);
             loan.release(loan.units().saturating_sub(bytes as u64));
@@ -158,8 +158,8 @@ pub(crate) async fn fetch(
         }
         shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
         let again = parts.iter().filter_map(|part| part.seen.again_at);
-        let deadline = again.fold(wish.deadline, Nanos::min);
-        let news = news(shard, wish, partitions, &parts, deadline);
+        let deadline = again.fold(demand.deadline, Nanos::min);
+        let news = news(shard, demand, partitions, &parts, deadline);
         until_news(shard, news, (deadline, client)).await;
         shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
         if client.has_left() {
@@ -185,21 +185,21 @@ impl Left {
 /// Takes what there is now of every partition, those of this shard first.
 async fn take_all(
     shard: &Rc<Shard>,
-    wish: &Wish,
+    demand: &Demand,
     partitions: &[TopicPartition],
     has_waited: bool,
 ) -> Vec<Part> {
-    let mut left = Left { records: wish.records, bytes: wish.max_bytes };
+    let mut left = Left { records: demand.records, bytes: demand.max_bytes };
     let absent = |id: &TopicPartition| Part::error(shard.view.absent(*id));
     let mut parts: Vec<Part> = partitions.iter().map(absent).collect();
     for (home, slots) in homes(shard, partitions) {
         let asked: Vec<TopicPartition> = slots.iter().map(|slot| partitions[*slot]).collect();
         let taken = if home == shard.id {
-            take_here(shard, wish, &asked, left, has_waited).await
+            take_here(shard, demand, &asked, left, has_waited).await
         } else {
-            let wish = wish.clone();
+            let demand = demand.clone();
             let there = shard.on(home, move |there: Rc<Shard>| async move {
-                let taken = take_here(&there, &wish, &asked, left, has_waited).await;
+                let taken = take_here(&there, &demand, &asked, left, has_waited).await;
                 taken.into_iter().map(Part::pack).collect::<Vec<Sent>>()
             });
             match there.await {
@@ -230,15 +230,15 @@ fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usiz
 
 async fn take_here(
     shard: &Rc<Shard>,
-    wish: &Wish,
+    demand: &Demand,
     partitions: &[TopicPartition],
     mut left: Left,
     has_waited: bool,
 ) -> Vec<Part> {
     // All of them first, so that states which are not known yet are read side by side.
     let find = |id: &TopicPartition| {
-        let key = Key { group: Arc::clone(&wish.who.group), partition: *id };
-        let member = &wish.who.member;
+        let key = Key { group: Arc::clone(&demand.who.group), partition: *id };
+        let member = &demand.who.member;
         if has_waited
             && shard.shares.known(&key).is_none_or(|share| !share.readers.borrow().has(member))
         {
@@ -256,7 +256,7 @@ async fn take_here(
     for share in found {
         let part = match share {
             None => Part::left(),
-            Some(Ok(share)) => take(shard, &share, wish, left).await.unwrap_or_else(Part::error),
+            Some(Ok(share)) => take(shard, &share, demand, left).await.unwrap_or_else(Part::error),
             Some(Err(code)) => Part::error(code),
         };
         left.less(&part);
@@ -268,14 +268,17 @@ async fn take_here(
 async fn take(
     shard: &Rc<Shard>,
     share: &Rc<SharePartition>,
-    wish: &Wish,
+    demand: &Demand,
     left: Left,
 ) -> Result<Part, ErrorCode> {
     share.until_served().await?;
     let settings = share.settings(shard);
     let (partition, committed) = (&share.partition, settings.committed);
-    let ask =
-        Ask { member: Arc::clone(&wish.who.member), records: left.records, exactly: wish.exactly };
+    let ask = Ask {
+        member: Arc::clone(&demand.who.member),
+        records: left.records,
+        exactly: demand.exactly,
+    };
     let mut seen = Seen { committed, ..Seen::default() };
     for _ in 0..ROUNDS_MAX {
         if !partition.serves_clients() {
@@ -295,9 +298,9 @@ async fn take(
             break;
         }
         let now = shard.world.now();
-        if now < wish.deadline {
+        if now < demand.deadline {
             let gathers = |it: &Window| it.gathers_until(now, left.records, end, &settings.rules);
-            let may_gather = settings.in_key_order && now < wish.gathers_until;
+            let may_gather = settings.in_key_order && now < demand.gathers_until;
             let gathers = if may_gather { share.look(gathers).flatten() } else { None };
             let yields = || share.readers.borrow_mut().yields_until(now, &ask.member);
             if let Some(until) = gathers.or_else(yields) {
@@ -395,7 +398,7 @@ type Awaited = (TopicPartition, Seen);
 /// What may bring records to a member that has got none.
 fn news(
     shard: &Rc<Shard>,
-    wish: &Wish,
+    demand: &Demand,
     partitions: &[TopicPartition],
     parts: &[Part],
     deadline: Nanos,
@@ -404,7 +407,7 @@ fn news(
     for (home, slots) in homes(shard, partitions) {
         let awaited: Vec<Awaited> =
             slots.into_iter().map(|slot| (partitions[slot], parts[slot].seen)).collect();
-        let group = Arc::clone(&wish.who.group);
+        let group = Arc::clone(&demand.who.group);
         let openings = move |there: &Rc<Shard>| -> Vec<LocalFuture<()>> {
             awaited.iter().flat_map(|one| opening(there, &group, *one)).collect()
         };

@@ -89,7 +89,7 @@ impl Feed {
             None => Err(ErrorCode::NotLeaderOrFollower),
         };
         if heard == Ok(Standing::Meets) {
-            shard.replication.keeper.look_at(entry.partition);
+            shard.replication.isr_manager.look_at(entry.partition);
         }
         if !wants {
             return;

@@ -20,7 +20,7 @@ use runtime::sync::Notify;
 use runtime::{Map, Nanos, TaskClass};
 use storage::Log;
 
-use super::follower_log::Copy;
+use super::follower_log::FollowerLog;
 use crate::shard::Shard;
 use crate::shard::{peers, settings};
 
@@ -42,9 +42,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 type Answer = Pin<Box<dyn Future<Output = Result<Bytes, ClientError>>>>;
 
 /// See the module.
-pub(super) struct Copier {
+pub(super) struct Fetcher {
     leader: BrokerId,
-    copies: RefCell<Map<TopicPartition, Rc<Copy>>>,
+    copies: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
     /// When the leader is to be told where a partition stands. Only those count that the copy itself knows of.
     due: RefCell<BTreeSet<(Nanos, TopicPartition)>>,
     forgotten: RefCell<BTreeSet<TopicPartition>>,
@@ -78,16 +78,16 @@ impl Shard {
         }
         let anew = log.has_lost() && !counts;
         self.unfollow(id);
-        let copier = self.copier(leader);
-        let copy = Copy::new(log, (leader, epoch), &copier);
+        let fetcher = self.fetcher(leader);
+        let copy = FollowerLog::new(log, (leader, epoch), &fetcher);
         self.replication.copies.borrow_mut().insert(id, Rc::clone(&copy));
-        copier.forgotten.borrow_mut().remove(&id);
-        copier.copies.borrow_mut().insert(id, Rc::clone(&copy));
+        fetcher.forgotten.borrow_mut().remove(&id);
+        fetcher.copies.borrow_mut().insert(id, Rc::clone(&copy));
         if anew {
             tracing::warn!(partition = %id, %leader, "the log lost records: it is copied anew");
-            copy.begin_anew(self, &copier);
+            copy.begin_anew(self, &fetcher);
         } else {
-            copier.name_at(&copy, Nanos::ZERO);
+            fetcher.name_at(&copy, Nanos::ZERO);
         }
     }
 
@@ -95,11 +95,11 @@ impl Shard {
     pub(crate) fn unfollow(&self, id: TopicPartition) {
         let Some(copy) = self.replication.copies.borrow_mut().remove(&id) else { return };
         copy.end();
-        let copier = self.replication.copiers.borrow().get(&copy.leader().0).cloned();
-        if let Some(copier) = copier {
-            copier.copies.borrow_mut().remove(&id);
-            copier.forgotten.borrow_mut().insert(id);
-            copier.changed.notify_all();
+        let fetcher = self.replication.fetchers.borrow().get(&copy.leader().0).cloned();
+        if let Some(fetcher) = fetcher {
+            fetcher.copies.borrow_mut().remove(&id);
+            fetcher.forgotten.borrow_mut().insert(id);
+            fetcher.changed.notify_all();
         }
     }
 
@@ -113,15 +113,15 @@ impl Shard {
     }
 
     /// What is copied to here of a partition.
-    pub(crate) fn copy(&self, id: TopicPartition) -> Option<Rc<Copy>> {
+    pub(crate) fn copy(&self, id: TopicPartition) -> Option<Rc<FollowerLog>> {
         self.replication.copies.borrow().get(&id).cloned()
     }
 
-    fn copier(self: &Rc<Self>, leader: BrokerId) -> Rc<Copier> {
-        if let Some(copier) = self.replication.copiers.borrow().get(&leader) {
-            return Rc::clone(copier);
+    fn fetcher(self: &Rc<Self>, leader: BrokerId) -> Rc<Fetcher> {
+        if let Some(fetcher) = self.replication.fetchers.borrow().get(&leader) {
+            return Rc::clone(fetcher);
         }
-        let copier = Rc::new(Copier {
+        let fetcher = Rc::new(Fetcher {
             leader,
             copies: RefCell::default(),
             due: RefCell::default(),
@@ -132,26 +132,26 @@ impl Shard {
             told: Cell::new(None),
             heard: Cell::new(None),
         });
-        self.replication.copiers.borrow_mut().insert(leader, Rc::clone(&copier));
-        let (here, shard) = (Rc::clone(&copier), Rc::clone(self));
+        self.replication.fetchers.borrow_mut().insert(leader, Rc::clone(&fetcher));
+        let (here, shard) = (Rc::clone(&fetcher), Rc::clone(self));
         self.world.spawn(TaskClass::Serve, async move {
             // Until the last moment: leaders wait for what is on this disk.
             or(here.run(&shard), shard.until_stopping()).await;
         });
-        copier
+        fetcher
     }
 }
 
-impl Copier {
+impl Fetcher {
     /// The leader is to be told where a partition stands, at `at`.
-    pub(super) fn name_at(&self, copy: &Copy, at: Nanos) {
+    pub(super) fn name_at(&self, copy: &FollowerLog, at: Nanos) {
         copy.is_due_at(at);
         self.due.borrow_mut().insert((at, copy.id));
         self.changed.notify_all();
     }
 
     /// The same after a rest: there was trouble.
-    pub(super) fn name_later(&self, shard: &Shard, copy: &Copy) {
+    pub(super) fn name_later(&self, shard: &Shard, copy: &FollowerLog) {
         self.name_at(copy, shard.world.now() + REST);
     }
 
@@ -199,7 +199,7 @@ impl Copier {
     ) -> Result<std::convert::Infallible, String> {
         let peer = peers::connect(shard, self.leader).await?;
         self.forgotten.borrow_mut().clear();
-        let copies: Vec<Rc<Copy>> = self.copies.borrow().values().cloned().collect();
+        let copies: Vec<Rc<FollowerLog>> = self.copies.borrow().values().cloned().collect();
         copies
             .iter()
             .filter(|copy| !copy.is_cutting())

@@ -11,7 +11,7 @@ use runtime::{Nanos, TaskClass};
 use storage::{AppendContext, AppendError, Log, Origin, StoreError, Watch};
 
 use super::ends::{Ends, Position};
-use super::fetcher::Copier;
+use super::fetcher::Fetcher;
 use super::follower::{Follower, Next, Told};
 use crate::partitions::partition::is_bulk;
 use crate::partitions::read::visible::Visible;
@@ -31,7 +31,7 @@ enum Phase {
 }
 
 /// See the module.
-pub(crate) struct Copy {
+pub(crate) struct FollowerLog {
     pub(crate) id: TopicPartition,
     pub(crate) log: Log,
     follower: RefCell<Follower>,
@@ -42,37 +42,37 @@ pub(crate) struct Copy {
     has_ended: Cell<bool>,
     /// The high watermark rose, or nobody copies it any more.
     changed: Notify,
-    copier: Weak<Copier>,
+    fetcher: Weak<Fetcher>,
 }
 
 /// Told by the log when what was copied is on disk.
 struct Watcher {
     id: TopicPartition,
-    copier: Weak<Copier>,
+    fetcher: Weak<Fetcher>,
 }
 
 impl Watch for Watcher {
     fn appended(&self) {}
 
     fn became_durable(&self) {
-        if let Some(copier) = self.copier.upgrade() {
-            copier.landed(self.id);
+        if let Some(fetcher) = self.fetcher.upgrade() {
+            fetcher.landed(self.id);
         }
     }
 }
 
-impl Copy {
-    /// Begins to follow `leader` in `epoch`; `copier` is told what reaches the disk.
+impl FollowerLog {
+    /// Begins to follow `leader` in `epoch`; `fetcher` is told what reaches the disk.
     pub(super) fn new(
         log: Log,
         (leader, epoch): (BrokerId, LeaderEpoch),
-        copier: &Rc<Copier>,
+        fetcher: &Rc<Fetcher>,
     ) -> Rc<Self> {
         let known = log.high_watermark();
         // From here on nothing above it is anybody's to remove.
         log.note_high_watermark(known);
         let id = log.partition();
-        log.watch(Some(Rc::new(Watcher { id, copier: Rc::downgrade(copier) })));
+        log.watch(Some(Rc::new(Watcher { id, fetcher: Rc::downgrade(fetcher) })));
         Rc::new(Self {
             id,
             follower: RefCell::new(Follower::new(leader, epoch, known)),
@@ -80,7 +80,7 @@ impl Copy {
             expected: Cell::new(Offset::ZERO),
             has_ended: Cell::new(false),
             changed: Notify::new(),
-            copier: Rc::downgrade(copier),
+            fetcher: Rc::downgrade(fetcher),
             log,
         })
     }
@@ -104,7 +104,7 @@ impl Copy {
         }
     }
 
-    /// The leader is to be told where it stands, at `at`: see [`Copier::name_at`].
+    /// The leader is to be told where it stands, at `at`: see [`Fetcher::name_at`].
     pub(super) fn is_due_at(&self, at: Nanos) {
         self.phase.set(Phase::Unnamed(at));
     }
@@ -132,7 +132,7 @@ impl Copy {
     /// Takes in what the leader says, and the batches that come with it in its `answer`.
     pub(super) async fn take_in(
         self: &Rc<Self>,
-        (shard, copier): (&Rc<Shard>, &Rc<Copier>),
+        (shard, fetcher): (&Rc<Shard>, &Rc<Fetcher>),
         outcome: &Outcome,
         batches: &[u8],
         answer: &Bytes,
@@ -144,7 +144,7 @@ impl Copy {
         let fits = outcome.leader_epoch == Some(epoch)
             && (outcome.from == self.expected.get() || outcome.error != ErrorCode::None);
         if !fits {
-            return copier.name_later(shard, self);
+            return fetcher.name_later(shard, self);
         }
         let told = Told {
             error: outcome.error,
@@ -170,26 +170,26 @@ impl Copy {
                         tracing::warn!(partition = %self.id, %error, "a copied batch is not taken");
                     }
                     if self.phase.get() == Phase::Flowing {
-                        copier.name_later(shard, self);
+                        fetcher.name_later(shard, self);
                     }
                 }
             },
             Next::Truncate(to) if !self.log.knows_transactions_at(to) => {
                 tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; it is copied anew");
-                self.begin_anew(shard, copier);
+                self.begin_anew(shard, fetcher);
             }
             Next::Truncate(to) => {
                 let end = self.log.log_end_offset();
                 tracing::info!(partition = %self.id, %epoch, %end, %to, "log diverged from its leader; truncating");
-                self.cut(shard, copier, Next::Truncate(to), &[]);
+                self.cut(shard, fetcher, Next::Truncate(to), &[]);
             }
             Next::BeginAt(start) => {
                 let end = self.log.log_end_offset();
                 tracing::info!(partition = %self.id, %epoch, %end, %start, "the log begins anew where its leader's starts");
                 // No batches come with this answer, but what the leader knows of producers.
-                self.cut(shard, copier, Next::BeginAt(start), batches);
+                self.cut(shard, fetcher, Next::BeginAt(start), batches);
             }
-            Next::Rest | Next::Nothing => copier.name_later(shard, self),
+            Next::Rest | Next::Nothing => fetcher.name_later(shard, self),
         }
     }
 
@@ -250,7 +250,7 @@ impl Copy {
         max_bytes: usize,
         first: bool,
     ) -> Found {
-        let hears = self.copier.upgrade().is_some_and(|copier| copier.hears(shard.world.now()));
+        let hears = self.fetcher.upgrade().is_some_and(|fetcher| fetcher.hears(shard.world.now()));
         if !hears || self.has_ended.get() || self.is_cutting() {
             return Found::error(ErrorCode::NotLeaderOrFollower);
         }
@@ -281,15 +281,15 @@ impl Copy {
     }
 
     /// Empties the log; then the leader sends all it has, or says where that begins.
-    pub(super) fn begin_anew(self: &Rc<Self>, shard: &Rc<Shard>, copier: &Rc<Copier>) {
-        self.cut(shard, copier, Next::BeginAt(Offset::ZERO), &[]);
+    pub(super) fn begin_anew(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>) {
+        self.cut(shard, fetcher, Next::BeginAt(Offset::ZERO), &[]);
     }
 
     /// Cuts the log back beside everything else; the leader hears of it when that is done. If the log begins anew it knows
     /// the `producers` that the leader does.
-    fn cut(self: &Rc<Self>, shard: &Rc<Shard>, copier: &Rc<Copier>, how: Next, producers: &[u8]) {
+    fn cut(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>, how: Next, producers: &[u8]) {
         self.phase.set(Phase::Cutting);
-        let (copy, copier, there) = (Rc::clone(self), Rc::clone(copier), Rc::clone(shard));
+        let (copy, fetcher, there) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
         let producers = producers.to_vec();
         shard.world.spawn(TaskClass::Serve, async move {
             let outcome = match how {
@@ -298,12 +298,12 @@ impl Copy {
                 Next::Take | Next::Rest | Next::Nothing => Ok(()),
             };
             match outcome {
-                Ok(()) => copier.name_at(&copy, there.world.now()),
+                Ok(()) => fetcher.name_at(&copy, there.world.now()),
                 Err(error) => {
                     if error != StoreError::NotFound {
                         tracing::error!(partition = %copy.id, %error, "a log cannot be cut back");
                     }
-                    copier.name_later(&there, &copy);
+                    fetcher.name_later(&there, &copy);
                 }
             }
             if copy.has_ended.get() && there.store.log(copy.id).is_some() {

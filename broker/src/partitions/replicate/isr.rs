@@ -24,13 +24,13 @@ const REPEAT: Duration = Duration::from_millis(500);
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Keeper {
+pub(crate) struct IsrManager {
     /// Partitions in which a follower may have caught up.
     candidates: RefCell<BTreeSet<TopicPartition>>,
     woken: Notify,
 }
 
-impl Keeper {
+impl IsrManager {
     /// A follower has come further in a partition.
     pub(super) fn look_at(&self, partition: TopicPartition) {
         if self.candidates.borrow_mut().insert(partition) {
@@ -43,18 +43,18 @@ impl Keeper {
         let patience = settings::replica_lag_max(&shard.config.kafka_settings);
         // Often enough that nobody stays much longer than that.
         let every = (patience / 10).clamp(GATHER, LOOK_EVERY);
-        let keeper = &shard.replication.keeper;
+        let isr_manager = &shard.replication.isr_manager;
         let mut pending: Vec<(TopicPartition, IsrRequest)> = Vec::new();
         let mut looked = shard.world.now();
         while !shard.is_stopping() {
-            let woken = keeper.woken.notified();
-            let is_idle = keeper.candidates.borrow().is_empty();
+            let woken = isr_manager.woken.notified();
+            let is_idle = isr_manager.candidates.borrow().is_empty();
             if is_idle {
                 let wait = if pending.is_empty() { every } else { every.min(REPEAT) };
                 let _in_time = shard.world.timeout(wait, woken).await;
             }
             shard.world.sleep(GATHER).await;
-            let mut candidates = std::mem::take(&mut *keeper.candidates.borrow_mut());
+            let mut candidates = std::mem::take(&mut *isr_manager.candidates.borrow_mut());
             if shard.world.now().since(looked) >= every {
                 looked = shard.world.now();
                 let led = shard.partitions();

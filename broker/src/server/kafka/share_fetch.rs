@@ -16,7 +16,9 @@ use runtime::sync::Permit;
 
 use super::share_acknowledge::{self, Asked, Refused};
 use super::{Broken, Request, with_length};
-use crate::coordinators::shares::{self, Acks, Changes, FIRST, LAST, Part, Turn, Who, Wish, Wrong};
+use crate::coordinators::shares::{
+    self, Acks, Changes, Demand, FIRST, LAST, Part, Turn, Who, Wrong,
+};
 use crate::partitions::answer::{Answer, Piece};
 use crate::partitions::read::WAIT_MAX;
 use crate::server::account::Account;
@@ -121,7 +123,7 @@ async fn serve(
             // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
             shard.world.turn().await;
         }
-        let wish = Wish {
+        let demand = Demand {
             who: who.clone(),
             records: body.max_records.into(),
             exactly: body.share_acquire_mode == RECORD_LIMIT,
@@ -132,7 +134,7 @@ async fn serve(
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),
         };
-        let fetched = shares::fetch(shard, &wish, &partitions, &request.client).await;
+        let fetched = shares::fetch(shard, &demand, &partitions, &request.client).await;
         found.loan = fetched.1;
         found.parts = partitions.into_iter().zip(fetched.0).collect();
     }
