@@ -119,6 +119,7 @@ fn a_quota_holds_over_all_connections_and_shards_together() {
     for connections in [1, 4, 16] {
         let reached = rate(&server, connections);
         let share = reached / RATE;
+        println!("{connections} connections: {share:.2} of the quota");
         // Each connection may have one request more under way when the time is up.
         let more = f64::from(connections) * REQUEST_BYTES as f64 / (4.0 * RATE);
         assert!(

@@ -309,3 +309,19 @@ fn a_coordinator_waits_for_its_port() {
     });
     end_cluster(cluster);
 }
+
+#[test]
+fn a_listener_that_admits_anybody_from_elsewhere_must_be_asked_for() {
+    if is_foreign() {
+        return;
+    }
+    for protocol in ["\"PLAINTEXT\"", "\"SSL\"\ncertificate = \"a.crt\"\nkey = \"a.key\""] {
+        let config = format!(
+            "[[listeners]]\nname = \"OPEN\"\naddress = \"192.0.2.1:9093\"\nprotocol = {protocol}\n"
+        );
+        let mut fixture = Fixture::prepare("anybody", &config);
+        let refusal = Broker::start(&fixture.plan).unwrap_err().to_string();
+        assert!(refusal.contains("allow-anybody = true"), "{refusal}");
+        fixture.leave();
+    }
+}

@@ -22,6 +22,8 @@ ANSWER_SECONDS = 120
 # What both brokers are told, by Kafka's names.
 SETTINGS = {
     "offsets.topic.replication.factor": 1,
+    "transaction.state.log.replication.factor": 1,
+    "transaction.state.log.min.isr": 1,
     "offsets.topic.num.partitions": 4,
     "group.initial.rebalance.delay.ms": 0,
     "log.retention.hours": 240,

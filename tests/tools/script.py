@@ -1,7 +1,7 @@
 """The script of commands, in order: what is run against both brokers.
 
 A line is a tool and its arguments, as one would type them; `--bootstrap-server` is added. A line that begins with `~`
-prints in the order of a hash table or of random ids, and is compared without regard to order. `produce`, `join`, `settle`
+prints in the order of a hash table or of random ids, and is compared without regard to order. `produce`, `begin`, `join`, `settle`
 and `leave` (tests/clients/java/Tools.java) make what the tools look at; `types` is compared too. {work} is a directory, {hour-3} a moment three
 hours before the start, as milliseconds; {date-3} the same moment as the tools take dates.
 """
@@ -20,10 +20,11 @@ TOOLS = {
     "kafka-features": "org.apache.kafka.tools.FeatureCommand",
     "kafka-reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
     "kafka-acls": "org.apache.kafka.tools.AclCommand",
+    "kafka-transactions": "org.apache.kafka.tools.TransactionsCommand",
 }
 
 # Tools that want to know the broker before they are told what to do.
-BROKER_FIRST = {"kafka-features"}
+BROKER_FIRST = {"kafka-features", "kafka-transactions"}
 
 # Files that commands name, below {work}.
 FILES = {
@@ -85,6 +86,12 @@ kafka-configs --alter --entity-type users --entity-name alice --entity-type clie
 kafka-configs --alter --entity-type clients --entity-default --delete-config controller_mutation_rate
 kafka-configs --alter --entity-type ips --entity-name 10.0.0.1 --delete-config connection_creation_rate
 ~kafka-configs --describe --entity-type users
+kafka-configs --alter --entity-type users --entity-name carol --add-config SCRAM-SHA-256=[iterations=8192,password=for-tests]
+kafka-configs --alter --entity-type users --entity-name carol --add-config SCRAM-SHA-512=[iterations=100000,password=for-tests]
+kafka-configs --describe --entity-type users --entity-name carol
+kafka-configs --alter --entity-type users --entity-name carol --delete-config SCRAM-SHA-512
+kafka-configs --alter --entity-type users --entity-name carol --delete-config SCRAM-SHA-256
+kafka-configs --describe --entity-type users --entity-name carol
 
 kafka-topics --version
 kafka-broker-api-versions
@@ -435,6 +442,25 @@ kafka-consumer-groups --describe --group workers
 kafka-share-groups --delete --group workers --group nobody
 kafka-share-groups --list
 kafka-topics --delete --topic jobs
+
+kafka-topics --create --topic ledger --partitions 1
+kafka-transactions list
+begin payments ledger {hour-1}
+kafka-transactions list
+kafka-transactions list --duration-filter 3600000
+kafka-transactions list --transactional-id-pattern pay.*
+kafka-transactions describe --transactional-id payments
+kafka-transactions describe --transactional-id nobody
+kafka-transactions describe-producers --topic ledger --partition 0
+kafka-transactions find-hanging --broker-id 1
+kafka-transactions find-hanging --topic ledger --partition 0
+kafka-transactions abort --topic ledger --partition 0 --start-offset 5
+kafka-transactions abort --topic ledger --partition 0 --start-offset 0
+kafka-get-offsets --topic ledger
+kafka-transactions abort --topic ledger --partition 0 --start-offset 0
+kafka-transactions forceTerminateTransaction --transactionalId payments
+kafka-transactions list
+kafka-topics --delete --topic ledger
 
 kafka-features describe
 kafka-features upgrade --feature group.version=1

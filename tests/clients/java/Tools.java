@@ -35,7 +35,8 @@ import org.apache.kafka.common.utils.internals.Exit;
  * number of bytes that were printed on both streams, and then these bytes. {@code run CLASS ARGUMENT...} runs a tool.
  * {@code produce TOPIC PARTITION TIMESTAMP...}, {@code join PROTOCOL GROUP CLIENT TOPIC commit|watch [INSTANCE]} and {@code leave
  * GROUP} make what the tools then look at; {@code settle GROUP} waits until it is stable. {@code types KIND NAME} prints
- * what kafka-configs leaves out: the type of each config, and whether it can be changed.
+ * what kafka-configs leaves out: the type of each config, and whether it can be changed. {@code begin ID TOPIC TIMESTAMP} leaves
+ * a transaction with one record open.
  */
 public final class Tools {
     private static final long PATIENCE_SECONDS = 60;
@@ -99,6 +100,7 @@ public final class Tools {
                     member.thread.join();
                 }
             }
+            case "begin" -> begin(bootstrap, words);
             case "settle" -> settle(bootstrap, words[1]);
             case "types" -> types(bootstrap, words);
             default -> throw new IllegalArgumentException(words[0]);
@@ -136,6 +138,15 @@ public final class Tools {
                     + (entry.isReadOnly() ? " read-only" : "")
                     + (entry.documentation() == null ? " undocumented" : "")));
         }
+    }
+
+    /** The producer is not closed: that would abort. */
+    private static void begin(String bootstrap, String[] words) throws Exception {
+        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", words[1]);
+        KafkaProducer<String, String> producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
+        producer.initTransactions();
+        producer.beginTransaction();
+        producer.send(new ProducerRecord<>(words[2], 0, Long.valueOf(words[3]), null, "open")).get();
     }
 
     /** Every record is a batch of its own, so that both brokers hold the same bytes. */
