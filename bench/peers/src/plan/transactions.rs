@@ -13,6 +13,15 @@ pub(super) fn workloads() -> Vec<Workload> {
         ]
     };
     let told = Told { record_bytes: 1_024, records: 1, ..Told::default() };
+    let thousand = |name, text, record_bytes| {
+        let program = Program::new("Transactions", Told { records: 1_000, record_bytes, ..told });
+        let load = Load::Program(Program { partitions: 10, is_about_time: true, ..program });
+        let figures = vec![
+            kafka(("commit_p99_us", "p99 us of a commit"), 0.5),
+            beside(("transaction_p99_us", "p99 us from begin to committed")),
+        ];
+        seconds(NUMBER, name, text, load, figures)
+    };
     vec![
         seconds(
             NUMBER,
@@ -28,20 +37,12 @@ pub(super) fn workloads() -> Vec<Workload> {
             Load::Program(Program::new("Transactions", told)),
             rate(),
         ),
-        seconds(
-            NUMBER,
+        thousand(
             "txn-1000",
-            "transactions of 1,000 records in 10 partitions, by the Java client",
-            Load::Program(Program {
-                partitions: 10,
-                is_about_time: true,
-                ..Program::new("Transactions", Told { records: 1_000, ..told })
-            }),
-            vec![
-                kafka(("commit_p99_us", "p99 us of a commit"), 0.5),
-                beside(("transaction_p99_us", "p99 us from begin to committed")),
-            ],
+            "transactions of 1,000 records of 1 KB in 10 partitions, by the Java client",
+            1_024,
         ),
+        thousand("txn-1000-small", "the same with records of 100 B", 100),
         seconds(
             NUMBER,
             "txn-pipeline",
