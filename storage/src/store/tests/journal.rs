@@ -60,8 +60,8 @@ fn r5_groups_in_each_others_place_are_not_believed() {
 #[test]
 fn r6_what_the_device_does_not_give_counts_as_damaged() {
     let damage = |disk: &SimDisk| {
-        // Manifest three times, superblock; then the ring file as a whole, then its sixth block.
-        disk.fail_next(DiskOp::Read, 4, std::io::ErrorKind::Other);
+        // Manifest twice, superblock; then the ring file as a whole, then its sixth block.
+        disk.fail_next(DiskOp::Read, 3, std::io::ErrorKind::Other);
         disk.fail_next(DiskOp::Read, 5, std::io::ErrorKind::Other);
     };
     scene(
