@@ -34,6 +34,7 @@ mod fates;
 mod offsets;
 mod records;
 mod refusals;
+mod sessions;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

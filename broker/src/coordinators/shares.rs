@@ -49,7 +49,7 @@ pub(crate) use sessions::{Changes, FIRST, LAST, Turn, Who};
 pub(crate) use states::{Key, TOPIC};
 pub(crate) use window::{Acquired, Kept, Wrong};
 
-/// Windows that may stand on one shard; idle ones go when there are more.
+/// Windows that may stand on one shard.
 const PARTITIONS_MAX: usize = 100_000;
 
 /// Groups whose settings are remembered.
@@ -129,7 +129,7 @@ impl Shares {
         {
             return Ok(Rc::clone(known));
         }
-        if partitions.len() >= PARTITIONS_MAX {
+        if partitions.len() >= PARTITIONS_MAX && !partitions.contains_key(key) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         if !self.runs.replace(true) {

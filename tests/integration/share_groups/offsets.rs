@@ -61,6 +61,11 @@ fn delete(client: &mut Client) -> ErrorCode {
 
 pub(super) fn leave(member: &mut Member) {
     assert_eq!(member.acknowledge_as(-1, &[]), ErrorCode::None);
+    leave_group(member);
+}
+
+/// Its session stays.
+fn leave_group(member: &mut Member) {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g",
         member_id: &member.id,
@@ -155,4 +160,26 @@ fn records_that_are_deleted_hold_nobody_up() {
     assert_eq!(one.acknowledge(&[(0, 2, ACCEPT)]), ErrorCode::None);
     assert_eq!(two.acknowledge(&[(5, 9, ACCEPT)]), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((10, 0)));
+}
+
+/// As that of a member that stands still, and that its group has given up.
+#[test]
+fn offsets_are_set_and_deleted_though_a_session_is_left() {
+    if is_foreign() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    produce(&mut client, 10);
+    let read_from = |name, start| {
+        let mut member = Member::join(&server, name);
+        assert_eq!(member.fetch(10), [(start, 9, 1)], "{name}");
+        assert_eq!(member.acknowledge(&[(start, 9, ACCEPT)]), ErrorCode::None);
+        leave_group(&mut member);
+        member
+    };
+    let _one = read_from("one", 0);
+    assert_eq!(forget(&mut client), ErrorCode::None);
+    let _two = read_from("two", 0);
+    assert_eq!(go_on_from(&mut client, 2), ErrorCode::None);
+    read_from("three", 2);
 }

@@ -143,7 +143,13 @@ async fn take_in(
     let failed = |code| Wrong { code, message: "" };
     let key = Key { group: Arc::clone(&who.group), partition };
     let share = shard.shares.find(shard, &key).map_err(failed)?;
-    share.until_served().await.map_err(failed)?;
-    share.acknowledge(shard, &who.member, batches)?;
-    share.until_written().await.map_err(failed)
+    let taken = async {
+        share.until_served().await.map_err(failed)?;
+        share.acknowledge(shard, &who.member, batches)?;
+        share.until_written().await.map_err(failed)
+    };
+    let taken = taken.await;
+    // It may have been opened for this request alone.
+    shard.shares.tidy(&share);
+    taken
 }

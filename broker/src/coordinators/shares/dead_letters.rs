@@ -148,7 +148,9 @@ async fn copy(shard: &Rc<Shard>, share: &Rc<SharePartition>, dead: Dead) {
     while offset <= dead.last && !shard.is_stopping() {
         let Some(wanted) = share.settings(shard).dead_letters.clone() else { return };
         let source = if wanted.copies { source(shard, share, offset).await } else { None };
-        let most = offset + LETTERS_MAX - 1;
+        // Behind what retention has taken there may be records again.
+        let gone = share.partition.log.log_start_offset().get() - offset;
+        let most = offset + if gone > 0 { gone.min(LETTERS_MAX) } else { LETTERS_MAX } - 1;
         let last = dead.last.min(source.as_ref().map_or(most, |source| source.last)).max(offset);
         let post = Post { shard, share, dead: &dead, queue: &wanted.topic };
         match &source {
@@ -156,6 +158,11 @@ async fn copy(shard: &Rc<Shard>, share: &Rc<SharePartition>, dead: Dead) {
             Some(source) => {
                 let wanted = source.records().filter(|it| (offset..=last).contains(&it.offset));
                 post.send_all(wanted.map(|record| (record.offset, Some(record)))).await;
+            }
+            None if shard.is_stopping() => {}
+            None if wanted.copies => {
+                let letters: Vec<_> = (offset..=last).map(|offset| (offset, None)).collect();
+                post.send(&letters, Form::WithoutValue).await;
             }
             None => post.send_all((offset..=last).map(|offset| (offset, None))).await,
         }
@@ -201,8 +208,14 @@ async fn deliver(
 
 /// The batch that has an offset; `None` if it is gone or cannot be read.
 async fn source(shard: &Shard, share: &SharePartition, offset: i64) -> Option<Unpacked<'static>> {
-    let found = share.partition.visible(false).read(shard, offset, 1, true).await;
-    Unpacked::of(Cow::Owned(joined(&found.pieces).into_owned()))
+    for _ in 0..TRIES_MAX {
+        let found = share.partition.visible(false).read(shard, offset, 1, true).await;
+        if found.error != ErrorCode::KafkaStorageError {
+            return Unpacked::of(Cow::Owned(joined(&found.pieces).into_owned()));
+        }
+        let _either_way = shard.world.timeout(AGAIN, shard.until_stopping()).await;
+    }
+    None
 }
 
 /// An offset that was given up, and its record if that is to be copied.
@@ -265,7 +278,7 @@ impl Post<'_> {
                 return false;
             }
             Ok(()) if form == Form::WithoutValue => {
-                tracing::warn!(%group, %partition, offset, queue, "a dead letter lacks its value: the queue's max.message.bytes is too small");
+                tracing::warn!(%group, %partition, offset, queue, "a dead letter lacks its value: it is beyond the queue's max.message.bytes, or cannot be read any more");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
             Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),

@@ -182,7 +182,7 @@ impl Left {
     }
 }
 
-/// Takes what there is now of every partition, those of this shard first.
+/// Takes what there is now of every partition.
 async fn take_all(
     shard: &Rc<Shard>,
     demand: &Demand,
@@ -215,7 +215,8 @@ async fn take_all(
     parts
 }
 
-/// The places in `partitions` by the shard that owns them, this one first.
+/// The places in `partitions` by the shard that owns them. The session has another partition first each time, and its shard is
+/// first here, or a backlog on one shard would starve the others.
 fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usize>)> {
     let mut by_home: Map<ShardId, Vec<usize>> = Map::default();
     for (slot, id) in partitions.iter().enumerate() {
@@ -224,7 +225,7 @@ fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usiz
         }
     }
     let mut homes: Vec<_> = by_home.into_iter().collect();
-    homes.sort_by_key(|(home, _)| (*home != shard.id, *home));
+    homes.sort_by_key(|(_, slots)| slots[0]);
     homes
 }
 
@@ -244,19 +245,22 @@ async fn take_here(
         {
             return None;
         }
-        Some(
-            shard
-                .shares
-                .find(shard, &key)
-                .inspect(|share| share.readers.borrow_mut().enter(shard.world.now(), member)),
-        )
+        let share = shard.shares.find(shard, &key);
+        Some(share.map(|share| (share.enter(shard, member), share)))
     };
     let found: Vec<_> = partitions.iter().map(find).collect();
     let mut parts = Vec::with_capacity(found.len());
-    for share in found {
+    for (id, mut share) in partitions.iter().zip(found) {
+        if let Some(Ok((true, checked))) = &share
+            && checked.until_written().await.is_err()
+        {
+            share = find(id);
+        }
         let part = match share {
             None => Part::left(),
-            Some(Ok(share)) => take(shard, &share, demand, left).await.unwrap_or_else(Part::error),
+            Some(Ok((_, share))) => {
+                take(shard, &share, demand, left).await.unwrap_or_else(Part::error)
+            }
             Some(Err(code)) => Part::error(code),
         };
         left.less(&part);

@@ -6,6 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use protocol::ErrorCode;
 use protocol::kafka::share_fetch::AcknowledgementBatch;
@@ -87,15 +88,22 @@ impl SharePartition {
             };
             here.changed.notify_all();
             // An earlier leader may not have come to it.
-            here.bury_soon(&there);
+            here.bury_any(&there);
         });
         share
     }
 
     /// Has records copied that were given up, if there are any and the group wants that.
     fn bury_soon(self: &Rc<Self>, shard: &Rc<Shard>) {
+        if self.settings(shard).rules.buries {
+            self.bury_any(shard);
+        }
+    }
+
+    /// The same where the group may have wanted it earlier: without a queue they are just finished.
+    fn bury_any(self: &Rc<Self>, shard: &Rc<Shard>) {
         let has_dead = || self.look(|window| !window.dead().is_empty()).unwrap_or(false);
-        if self.is_burying.get() || !self.settings(shard).rules.buries || !has_dead() {
+        if self.is_burying.get() || !has_dead() {
             return;
         }
         self.is_burying.set(true);
@@ -265,6 +273,14 @@ impl SharePartition {
         shard.metrics.add(Count::ShareRejected, rejected);
         self.bury_soon(shard);
         Ok(())
+    }
+
+    /// A member asks for records. For a new one the state is written once more, which fails if an operator has set or deleted it
+    /// while the session of a member that stands still kept this window alive. Says whether there is such a write to wait for.
+    pub(crate) fn enter(self: &Rc<Self>, shard: &Rc<Shard>, member: &Arc<str>) -> bool {
+        let is_new = !self.readers.borrow().has(member);
+        self.readers.borrow_mut().enter(shard.world.now(), member);
+        is_new && self.with(shard, Window::write_again).is_ok()
     }
 
     /// A member's session is over: what it has is given back.

@@ -92,12 +92,11 @@ impl Sessions {
             }
             session.next_epoch = epoch.checked_add(1).unwrap_or(1);
         }
-        session.partitions.retain(|id| !changes.forgotten.contains(id));
-        for id in changes.added {
-            if session.touched.insert(id) || !session.partitions.contains(&id) {
-                session.partitions.push(id);
-            }
-        }
+        let forgotten = BTreeSet::from_iter(changes.forgotten);
+        session.partitions.retain(|id| !forgotten.contains(id));
+        let mut known: BTreeSet<_> = session.partitions.iter().copied().collect();
+        session.touched.extend(&changes.added);
+        session.partitions.extend(changes.added.into_iter().filter(|id| known.insert(*id)));
         let partitions = session.partitions.clone();
         if !partitions.is_empty() {
             session.partitions.rotate_left(1);

@@ -64,6 +64,8 @@ pub(crate) struct State {
     leader_epoch: i32,
     snapshots: i32,
     created_ms: i64,
+    /// Records that are not committed yet: `kept` is not the last word.
+    writing: u32,
 }
 
 /// Who is told what became of a record.
@@ -124,6 +126,7 @@ impl Machine for StatesOf {
             leader_epoch: value.leader_epoch,
             snapshots: value.snapshot_epoch,
             created_ms: value.create_timestamp,
+            writing: 0,
         };
         states.insert(key, state);
     }
@@ -136,6 +139,10 @@ impl Machine for StatesOf {
 
     fn settle(home: &Home, _shard: &Shard, then: Then, outcome: Result<(), ErrorCode>) {
         let mut states = home.machine.states.borrow_mut();
+        let (Then::Kept(key, ..) | Then::Forgotten(key, _)) = &then;
+        if let Some(state) = states.get_mut(key) {
+            state.writing = state.writing.saturating_sub(1);
+        }
         let done = match then {
             Then::Kept(key, kept, done) => {
                 if outcome.is_ok() {
@@ -166,7 +173,7 @@ impl Home {
     /// that may write from now on; -1 asks as nobody.
     ///
     /// # Errors
-    /// There is a newer leader.
+    /// There is a newer leader, or a write is under way that this one would undo.
     pub(crate) fn read(
         &self,
         key: &Key,
@@ -182,6 +189,9 @@ impl Home {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         state.leader_epoch = leader_epoch;
+        if state.writing > 0 {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         Ok((state.kept.clone(), state.epoch))
     }
 
@@ -200,6 +210,10 @@ impl Home {
         let mut lines = Records::default();
         {
             let mut states = self.machine.states.borrow_mut();
+            if leader_epoch >= 0 && !states.contains_key(&key) {
+                // It was deleted since the leader read it.
+                return Err(ErrorCode::FencedStateEpoch);
+            }
             let state = states.entry(key.clone()).or_default();
             if leader_epoch < 0 {
                 state.epoch += 1;
@@ -227,6 +241,7 @@ impl Home {
             let put = |into: &mut Vec<u8>| value.write(into);
             let added = lines.add(&RecordKey(key.record()), Some(put));
             added.map_err(|_too_long| ErrorCode::InvalidRequest)?;
+            state.writing += 1;
         }
         let (done, answer) = oneshot();
         self.write(shard, lines, Then::Kept(key, kept, done));
@@ -237,7 +252,13 @@ impl Home {
     pub(crate) fn forget(&self, shard: &Shard, key: Key, done: Option<Done>) {
         let mut lines = Records::default();
         match lines.tombstone(&RecordKey(key.record())) {
-            Ok(()) => self.write(shard, lines, Then::Forgotten(key, done)),
+            Ok(()) => {
+                if let Some(state) = self.machine.states.borrow_mut().get_mut(&key) {
+                    state.epoch += 1;
+                    state.writing += 1;
+                }
+                self.write(shard, lines, Then::Forgotten(key, done));
+            }
             // Then none was written, either.
             Err(_too_long) => {
                 let _heard = done.map(|done| done.send(Ok(())));

@@ -435,6 +435,11 @@ impl Window {
         });
     }
 
+    /// Has it written down though nothing has changed.
+    pub(crate) const fn write_again(&mut self) {
+        self.changes += 1;
+    }
+
     /// Something must be written, and somebody may get more than before.
     fn changed(&mut self) {
         self.advance();

@@ -86,6 +86,7 @@ async fn serve(
     let places: Vec<TopicPartition> = asked.acks.iter().map(|acks| acks.partition).collect();
     let outcomes = shares::acknowledge(shard, &who, asked.acks).await;
     if epoch == LAST {
+        request.client.forget(&super::share_fetch::about(&who));
         shares::leave(shard, &who, turn.left).await;
     }
     let unknown = asked.unknown.into_iter().filter_map(|(topic, index, code)| {

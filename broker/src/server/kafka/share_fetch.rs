@@ -3,6 +3,7 @@
 //!
 //! 2 takes no more records than wanted if asked, and renews locks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ struct Found {
     acks: Vec<(TopicPartition, Result<(), Wrong>)>,
     /// Partitions that are not there.
     unknown: Vec<(TopicId, i32, ErrorCode)>,
+    /// Partitions with acknowledgements, if there are unknown ones.
+    with_acks: BTreeSet<(TopicId, i32)>,
     loan: Option<Permit>,
 }
 
@@ -96,6 +99,10 @@ async fn serve(
     let places: Vec<TopicPartition> = asked.acks.iter().map(|acks| acks.partition).collect();
     let outcomes = shares::begin(shard, &who, asked.acks);
     let mut found = Found { unknown: asked.unknown, ..Found::default() };
+    for topic in body.topics.iter().filter(|_| !found.unknown.is_empty()) {
+        let with_acks = topic.partitions.iter().filter(|it| !it.acknowledgement_batches.is_empty());
+        found.with_acks.extend(with_acks.map(|it| (topic.topic_id, it.partition_index)));
+    }
     if epoch == LAST {
         request.client.forget(&about(&who));
         found.acks = places.into_iter().zip(outcomes.await).collect();
@@ -142,7 +149,8 @@ async fn serve(
     Ok((who, found))
 }
 
-fn about(who: &Who) -> String {
+/// The name under which the connection remembers to end the session.
+pub(super) fn about(who: &Who) -> String {
     format!("share session {} {}", who.group, who.member)
 }
 
@@ -188,15 +196,18 @@ fn respond(request: &Request, who: &Who, mut found: Found) -> Result<Answer, Bro
     let shard = &request.shard;
     let image = shard.view.image();
     let mut hints = Hints::new(&image, &request.caller.listener.name);
-    let mut topics: Vec<TopicParts<'_>> = Vec::new();
+    let mut topics: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
     let mut pieces: Vec<Vec<Piece>> = Vec::new();
     let records_bytes = found.parts.iter().map(|(_, part)| part.bytes).sum();
-    let mut acks = found.acks;
+    // Of a partition that is named twice, an error counts.
+    found.acks.sort_by_key(|(_, outcome)| outcome.is_err());
+    let mut acks = BTreeMap::new();
+    acks.extend(found.acks);
     // The partitions of a topic stand together, and their records with them.
     found.parts.sort_by_key(|(id, _)| *id);
     // Partitions with something to say; those whose acknowledgements are all there is come behind.
     for (id, part) in found.parts {
-        let ack = acks.iter().position(|(one, _)| *one == id).map(|at| acks.swap_remove(at).1);
+        let ack = acks.remove(&id);
         if part.error == ErrorCode::None && part.acquired.is_empty() && ack.is_none() {
             continue;
         }
@@ -211,7 +222,7 @@ fn respond(request: &Request, who: &Who, mut found: Found) -> Result<Answer, Bro
             acquired_records: part.acquired.iter().map(acquired).collect(),
             ..SharePartitionData::default()
         };
-        put(&mut topics, id.topic, (data, part.bytes));
+        topics.entry(id.topic).or_default().push((data, part.bytes));
         pieces.push(part.pieces);
     }
     for (id, outcome) in acks {
@@ -223,13 +234,20 @@ fn respond(request: &Request, who: &Who, mut found: Found) -> Result<Answer, Bro
             current_leader: share_acknowledge::leader(shard, &mut hints, id, ack_code),
             ..SharePartitionData::default()
         };
-        put(&mut topics, id.topic, (data, 0));
+        topics.entry(id.topic).or_default().push((data, 0));
     }
     for (topic, partition_index, error_code) in found.unknown {
-        let data =
-            SharePartitionData { partition_index, error_code, ..SharePartitionData::default() };
-        put(&mut topics, topic, (data, 0));
+        let has_acks = found.with_acks.contains(&(topic, partition_index));
+        let acknowledge_error_code = if has_acks { error_code } else { ErrorCode::None };
+        let data = SharePartitionData {
+            partition_index,
+            error_code,
+            acknowledge_error_code,
+            ..SharePartitionData::default()
+        };
+        topics.entry(topic).or_default().push((data, 0));
     }
+    let topics: Vec<TopicParts<'_>> = topics.into_iter().collect();
     let endpoints: Vec<_> = hints.endpoints().map(share_acknowledge::endpoint).collect();
     let lock_ms = share_acknowledge::lock_ms(shard, who);
     // While a connection is not read, nothing can be acknowledged by it.
@@ -262,17 +280,5 @@ fn acquired(one: &shares::Acquired) -> AcquiredRecords {
         first_offset: one.first,
         last_offset: one.last,
         delivery_count: i16::try_from(one.count).unwrap_or(i16::MAX),
-    }
-}
-
-/// Adds a partition to its topic.
-fn put<'a>(
-    topics: &mut Vec<TopicParts<'a>>,
-    topic: TopicId,
-    partition: (SharePartitionData<'a>, usize),
-) {
-    match topics.iter_mut().find(|(id, _)| *id == topic) {
-        Some((_, all)) => all.push(partition),
-        None => topics.push((topic, vec![partition])),
     }
 }
