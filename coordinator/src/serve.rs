@@ -17,6 +17,7 @@ use protocol::native::{
 use protocol::{ErrorCode, Offset, formats};
 use runtime::sync::{Gate, Queue, Semaphore};
 use runtime::{Listener, Stream, TaskClass, World};
+use security::lobby::Lobby;
 use security::stream::{Receiver, Sender};
 use security::tls;
 
@@ -51,6 +52,8 @@ pub(crate) struct Server {
     large: Semaphore,
     /// Whose turn it is to compute a step of a TLS handshake.
     handshakes: Semaphore,
+    /// Those that have not finished it.
+    strangers: Lobby,
     next_connection: Cell<u64>,
     /// The last snapshot that was made for followers.
     snapshot: RefCell<Option<Cut>>,
@@ -95,6 +98,7 @@ impl Server {
             connections: Cell::new(0),
             large: Semaphore::new(LARGE_BYTES_MAX),
             handshakes: Semaphore::new(1),
+            strangers: Lobby::new(CONNECTIONS_MAX / 4),
             next_connection: Cell::new(1),
             snapshot: RefCell::default(),
             file: RefCell::default(),
@@ -132,6 +136,7 @@ impl Server {
             return Some((Receiver::Plain(receiver), Sender::Plain(sender)));
         };
         let peer = stream.peer_addr();
+        let _stranger = self.strangers.enter(&stream);
         let opening = tls::accept(&self.world, stream, &members.identity, &self.handshakes);
         let reason = match self.world.timeout(HANDSHAKE_MAX, Box::pin(opening)).await {
             Ok(Ok(open)) => {

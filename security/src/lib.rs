@@ -5,6 +5,7 @@
 
 pub mod base64;
 mod der;
+pub mod lobby;
 pub mod names;
 pub mod plain;
 pub mod scram;

@@ -74,3 +74,16 @@ fn a_cluster_that_falls_apart_takes_brokers_out_of_service_and_kills_none() {
     }
     std::fs::remove_dir_all(&dir).unwrap();
 }
+
+#[test]
+fn silent_connections_keep_no_probe_out() {
+    if is_foreign() {
+        return;
+    }
+    let fixture = Fixture::start("health-silent");
+    let connect = |_| std::net::TcpStream::connect(("127.0.0.1", fixture.plan.admin)).unwrap();
+    let silent: Vec<_> = (0..100).map(connect).collect();
+    assert!(fixture.plan.get("/health/live").unwrap().starts_with("HTTP/1.1 200 OK"));
+    drop(silent);
+    fixture.finish();
+}

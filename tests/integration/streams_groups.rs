@@ -36,7 +36,7 @@ const COMPACT: KeyValue<'_> = KeyValue { key: "cleanup.policy", value: "compact"
 const FOR_EVER: KeyValue<'_> = KeyValue { key: "retention.ms", value: "-1" };
 
 /// Counts words: part 0 passes them on, part 1 keeps the counts.
-fn word_count() -> StreamsTopology<'static> {
+pub(crate) fn word_count() -> StreamsTopology<'static> {
     let topic = |name, config| StreamsTopic {
         name,
         topic_configs: vec![config],

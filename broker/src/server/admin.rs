@@ -14,6 +14,7 @@ use bytes::BytesMut;
 use protocol::metadata::acl::Operation;
 use runtime::{Io, Listener, ShardId, Stream, TaskClass};
 use security::base64;
+use security::lobby::Lobby;
 
 use crate::server::account::may_connect;
 use crate::server::caller::{Caller, Principal};
@@ -36,25 +37,30 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const UNAUTHORIZED: &str = "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"corelog\"";
 /// Requests served at the same time.
 const AT_ONCE_MAX: usize = 64;
+/// After an error, such as a lack of file descriptors.
+const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// Serves the admin port until the listener is closed.
 pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
-    let running = Rc::new(());
-    while let Ok(stream) = listener.accept().await {
-        if Rc::strong_count(&running) > AT_ONCE_MAX {
-            stream.shutdown(Shutdown::Both);
-            continue;
-        }
-        let ours = Rc::clone(&running);
+    let lobby = Lobby::new(AT_ONCE_MAX);
+    loop {
+        let stream = match listener.accept().await {
+            Ok(stream) => stream,
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => return,
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a connection on the admin port");
+                shard.world.sleep(ACCEPT_AGAIN).await;
+                continue;
+            }
+        };
+        let closer = lobby.enter(&stream);
         let shard_here = Rc::clone(&shard);
         shard.world.spawn(TaskClass::Serve, async move {
             let world = shard_here.world.clone();
-            let closer = stream.closer();
             let answered = async { answer(&shard_here, handshake::plain(stream), None).await };
             if world.timeout(PATIENCE, answered).await.is_err() {
                 closer.shutdown(Shutdown::Both);
             }
-            drop(ours);
         });
     }
 }

@@ -37,6 +37,9 @@ use crate::shard::metrics::{Count, Stage};
 /// that producers wait for.
 pub(crate) const STRANGER_BYTES_MAX: u32 = 64 * 1024 - 4;
 
+/// All that a client learns of why.
+const FAILED: &str = "Authentication failed: Invalid username or password";
+
 /// How far a connection has come in logging in.
 pub(crate) struct Login {
     /// Until then requests are served.
@@ -55,7 +58,7 @@ enum Step {
     /// The client's proof.
     Prove(Mechanism, Box<Server>),
     /// That the client has heard that its token is not believed, as it says it.
-    Resign(String),
+    Resign,
 }
 
 /// A login that has succeeded.
@@ -238,7 +241,7 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
         }
         Step::Begin(Mechanism::Plain) => by_password(shard, body.auth_bytes).await,
         Step::Begin(Mechanism::OauthBearer) => by_token(shard, login, &listener, body.auth_bytes),
-        Step::Resign(reason) => Outcome::Failed(String::new(), reason),
+        Step::Resign => return message.refuse(ErrorCode::SaslAuthenticationFailed, FAILED),
         Step::Begin(mechanism) => begin_scram(shard, login, mechanism, body.auth_bytes),
         Step::Prove(mechanism, server) => prove(mechanism, *server, body.auth_bytes),
     };
@@ -284,8 +287,12 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
         Outcome::Failed(user, reason) => {
             audit::login_failed(shard, peer, &user, &reason);
             pay_for_failure(shard, (peer.ip(), &user), began).await;
-            let reason = "Authentication failed: Invalid username or password";
-            message.refuse(ErrorCode::SaslAuthenticationFailed, reason)
+            if matches!(*login.step.borrow(), Step::Resign) {
+                let body =
+                    SaslAuthenticateResponse { auth_bytes: token::REFUSAL, ..Default::default() };
+                return message.reply(&body, false);
+            }
+            message.refuse(ErrorCode::SaslAuthenticationFailed, FAILED)
         }
     }
 }
@@ -365,8 +372,8 @@ async fn by_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
 /// there were more to say, because clients expect that.
 fn by_token(shard: &Rc<Shard>, login: &Login, listener: &Listener, message: &[u8]) -> Outcome {
     let resign = |reason: String| {
-        *login.step.borrow_mut() = Step::Resign(reason);
-        Outcome::GoesOn(token::REFUSAL.to_vec())
+        *login.step.borrow_mut() = Step::Resign;
+        Outcome::Failed(String::new(), reason)
     };
     let Some(tokens) = &listener.tokens else {
         return resign("there are no keys".to_owned());

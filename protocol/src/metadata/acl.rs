@@ -322,11 +322,17 @@ fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<E
     found
 }
 
+/// An IPv6 address has many spellings: rules that come from Kafka have all eight groups.
+fn is_same_host(rule: &str, host: &str) -> bool {
+    let address = |text: &str| text.parse().ok().map(|it: std::net::IpAddr| it.to_canonical());
+    rule == host || rule.contains(':') && address(rule).is_some_and(|it| address(host) == Some(it))
+}
+
 impl Entry {
     /// Whether it is about somebody.
     fn is_about(&self, subject: Subject<'_>) -> bool {
         (self.principal == subject.principal || self.principal == EVERYBODY)
-            && (self.host == ANY || self.host == subject.host)
+            && (self.host == ANY || is_same_host(&self.host, subject.host))
     }
 
     /// Whether it says anything about an operation.

@@ -12,11 +12,15 @@ use protocol::kafka::metadata::{MetadataRequest, MetadataRequestTopic, MetadataR
 use protocol::kafka::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
+use protocol::kafka::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsTopology,
+};
 use protocol::{ErrorCode, TopicId};
 
 use super::ask::code;
 use super::{ADMIN, GROUP, READER, STRANGER, TOPIC, WRITER, add, connect, number, start};
 use crate::share_groups::find_home;
+use crate::streams_groups::word_count;
 use crate::wire::{Client, batch};
 
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
@@ -217,4 +221,31 @@ fn s24_an_expression_finds_only_what_its_member_may_describe() {
         assigned.extend(topics.map(|it| it.topic_id));
     }
     assert_eq!(assigned, [metadata(&mut admin, by_name(TOPIC))[0].2]);
+}
+
+#[test]
+fn s24_a_member_with_an_older_topology_needs_the_rights_of_the_newer() {
+    if crate::fixture::is_foreign() {
+        return;
+    }
+    let server = start();
+    add(&server, &[(number::ALLOW, READER, number::READ, number::GROUP, GROUP, number::LITERAL)]);
+    let join = |from, member_id, topology| {
+        let request = StreamsGroupHeartbeatRequest {
+            group_id: GROUP,
+            member_id,
+            rebalance_timeout_ms: 10_000,
+            topology: Some(topology),
+            active_tasks: Some(vec![]),
+            standby_tasks: Some(vec![]),
+            warmup_tasks: Some(vec![]),
+            ..StreamsGroupHeartbeatRequest::default()
+        };
+        let mut client = connect(&server, from);
+        crate::consumer_groups::find(&mut client, GROUP);
+        let answer = client.ask(Api::StreamsGroupHeartbeat, 1, &request);
+        answer.read::<StreamsGroupHeartbeatResponse<'_>>().error_code
+    };
+    assert_eq!(join(ADMIN, "one", StreamsTopology { epoch: 1, ..word_count() }), ErrorCode::None);
+    assert_eq!(join(READER, "two", StreamsTopology::default()), REFUSED);
 }

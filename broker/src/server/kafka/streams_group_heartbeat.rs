@@ -28,6 +28,8 @@ use crate::server::rights::Rights;
 
 /// What a member may tell of itself, its topology aside.
 const MEMBER_BYTES_MAX: usize = 16 * 1024;
+/// Kafka Streams numbers them; they are compared for each task.
+const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
 /// What a tag counts for beside its text, so that there are not too many empty ones.
 const TAG_BYTES: usize = 8;
 /// So many topics are named that could not be made.
@@ -40,6 +42,9 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let body = StreamsGroupHeartbeatRequest::decode(&mut from, request.version)?;
     let beat = match may(request, rights, &body).and_then(|()| check(request, &body)) {
         Err(refusal) => Err(refusal),
+        Ok(()) if joins_hidden(request, rights, &body).await => {
+            Err(ErrorCode::TopicAuthorizationFailed.into())
+        }
         Ok(()) => command(request, &body),
     };
     let mut told = match beat {
@@ -71,6 +76,20 @@ fn may(
         });
     }
     may_be_member(request, rights, body.group_id, names.into_iter())
+}
+
+/// Whether a member with an outdated topology would get tasks of the group's, whose topics it may not know of.
+async fn joins_hidden(
+    request: &Request,
+    rights: &Rights,
+    body: &StreamsGroupHeartbeatRequest<'_>,
+) -> bool {
+    let Some(told) = body.topology.as_ref().filter(|_| rights.are_checked()) else { return false };
+    let Ok(group) = groups::describe_streams(&request.shard, body.group_id).await else {
+        return false;
+    };
+    group.topology.as_ref().is_some_and(|known| told.epoch < known.told().epoch)
+        && may_be_member(request, rights, body.group_id, group.topics().into_iter()).is_err()
 }
 
 /// What can be seen to be wrong without the group, in the order in which Kafka looks.
@@ -117,6 +136,11 @@ fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(
     }
     if body.member_epoch != 0 && body.topology.is_some() {
         return bad("Topology can only be provided when (re-)joining.");
+    }
+    let parts = body.topology.iter().flat_map(|it| &it.subtopologies).map(|it| it.subtopology_id);
+    let tasks = owned.into_iter().flatten().flatten().map(|it| it.subtopology_id);
+    if parts.chain(tasks).any(|id| id.len() > SUBTOPOLOGY_ID_BYTES_MAX) {
+        return bad("A subtopology's id is too long.");
     }
     let texts = [body.instance_id, body.rack_id, body.process_id, Some(body.member_id)];
     let texts = texts.into_iter().flatten().map(str::len);
@@ -171,7 +195,11 @@ async fn make(request: &Request, rights: &Rights, missing: Vec<NewTopic>) -> Opt
     }
     let names: Vec<String> = missing.iter().map(|topic| topic.name.clone()).collect();
     let create = async |commands| topics::create(&request.shard, commands, Mode::Apply).await;
-    let results = carry_out(missing.into_iter().map(Ok), create).await;
+    let results =
+        carry_out(missing.into_iter().map(|it| request.may_change().map(|()| it)), create).await;
+    request.changed(
+        results.iter().flatten().map(|it| usize::try_from(it.partitions).unwrap_or(0)).sum(),
+    );
     request.note(names.iter().map(String::as_str), &results);
     let failed = names.iter().zip(&results).filter_map(|(name, result)| {
         // Another member was faster.

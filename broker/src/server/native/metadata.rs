@@ -60,6 +60,18 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     } else {
         (body.topics().map(|topic| find(&image, &request.rights, topic, &failed)).collect(), None)
     };
+    let mut seen_ids = BTreeSet::new();
+    let mut repeated = 0;
+    for one in &listed {
+        if let Listed::Known(topic) = one
+            && !seen_ids.insert(topic.id)
+        {
+            repeated += bytes_of(topic, body.partitions());
+        }
+        if repeated > PAGE_BYTES_MAX {
+            return Err(Fault::refused(ErrorCode::InvalidRequest, "name each topic once"));
+        }
+    }
     let caller = request.connection.caller();
     let brokers: Vec<wire::Broker<'_>> = seen(shard, &image, &caller.listener.name)
         .into_iter()

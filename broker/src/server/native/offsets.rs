@@ -16,19 +16,20 @@ use crate::partitions::scatter;
 pub(super) async fn list(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = RequestView::read(&request.frame)?;
     let committed = body.read_committed();
-    let questions = body.entries().map(|entry| {
-        let (epoch, sought) = (entry.leader_epoch, sought(entry.timestamp));
-        (Some(entry.partition), Question { epoch, sought, committed })
-    });
-    let answers = scatter::each(request.shard, questions.collect(), look_up).await;
     let image = request.shard.view.image();
     let may = |topic| request.rights.id(Operation::Describe, &image, topic);
+    let allowed: Vec<bool> = body.entries().map(|entry| may(entry.partition.topic)).collect();
+    let questions = body.entries().zip(&allowed).map(|(entry, may)| {
+        let (epoch, sought) = (entry.leader_epoch, sought(entry.timestamp));
+        (may.then_some(entry.partition), Question { epoch, sought, committed })
+    });
+    let answers = scatter::each(request.shard, questions.collect(), look_up).await;
     let outcomes: Vec<Outcome> = body
         .entries()
-        .zip(answers)
-        .map(|(entry, answer)| {
+        .zip(answers.into_iter().zip(allowed))
+        .map(|(entry, (answer, may))| {
             let refused = Err(ErrorCode::TopicAuthorizationFailed);
-            let answer = if may(entry.partition.topic) { answer } else { refused };
+            let answer = if may { answer } else { refused };
             let error = answer.err().map(|code| not_found(&image, entry.partition, code));
             let place = answer.unwrap_or(Place::NONE);
             Outcome {

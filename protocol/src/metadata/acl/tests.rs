@@ -261,3 +261,14 @@ proptest! {
         prop_assert_eq!(acls, expected);
     }
 }
+
+#[test]
+fn an_address_is_the_same_however_it_is_spelled() {
+    check(
+        "allow User:alice read topic orders
+         deny User:alice read topic orders from 2001:db8:0:0:0:0:0:1
+
+         alice read topic orders from 2001:db8::1: denied
+         alice read topic orders from 2001:db8::2: yes",
+    );
+}

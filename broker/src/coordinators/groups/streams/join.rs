@@ -118,6 +118,9 @@ impl Streams {
                 || member.held != member.target);
         // After a lost answer it is told again what that one said. Kafka Streams tells all that it holds then.
         let missed = is_behind || owned.is_some_and(|owned| owned != member.held);
+        // Topics are made with the member's rights, so only those of its own topology.
+        let is_stale =
+            self.topology.as_ref().is_some_and(|it| member.who.topology_epoch < it.epoch);
         let told = Told {
             code: ErrorCode::None,
             message: None,
@@ -127,7 +130,7 @@ impl Streams {
             statuses: self.statuses(&id),
             endpoints_epoch: self.endpoints_epoch,
             endpoints: (self.endpoints_epoch != known_endpoints).then(|| self.endpoints()),
-            missing: self.layout.missing.clone(),
+            missing: if is_stale { Vec::new() } else { self.layout.missing.clone() },
             member_id: id,
         };
         self.wake_by(due);

@@ -19,6 +19,8 @@ use super::{Obstacle, Status};
 const BYTES_MAX: usize = 512 * 1024;
 /// So many tasks there may be: who works on all of them must fit a record, too.
 const TASKS_MAX: i64 = 30_000;
+/// Its tasks, each times the topics that it reads.
+const SOURCE_PARTITIONS_MAX: i64 = 1_000_000;
 
 /// What an application is made of.
 #[derive(Debug, Clone)]
@@ -211,7 +213,7 @@ impl<'a> Counts<'a> {
         for part in parts {
             self.align(part)?;
         }
-        let (mut layout, mut tasks_all) = (Layout::default(), 0_i64);
+        let (mut layout, mut tasks_all, mut read_all) = (Layout::default(), 0_i64, 0_i64);
         for part in parts {
             let topics = part.sources().map(|name| (Arc::from(name), self.get(name).unwrap_or(0)));
             let topics: Vec<(Arc<str>, i32)> = topics.collect();
@@ -219,6 +221,13 @@ impl<'a> Counts<'a> {
             tasks_all += i64::from(tasks);
             if tasks_all > TASKS_MAX {
                 return Err(uneven(format!("The application has more than {TASKS_MAX} tasks.")));
+            }
+            // Answers name each of them.
+            read_all += i64::from(tasks) * topics.len() as i64;
+            if read_all > SOURCE_PARTITIONS_MAX {
+                return Err(uneven(format!(
+                    "The application reads more than {SOURCE_PARTITIONS_MAX} partitions."
+                )));
             }
             let has_state = !part.state_changelog_topics.is_empty();
             // One that is read anyway needs no copy.
