@@ -478,6 +478,6 @@ kafka-topics --delete --topic orders
 kafka-topics --describe --topic orders
 kafka-topics --create --topic __consumer_offsets
 kafka-topics --alter --topic __consumer_offsets --partitions 60
-kafka-topics --delete --topic __consumer_offsets
 kafka-topics --list
+kafka-topics --delete --topic __consumer_offsets
 """
