@@ -38,6 +38,8 @@ pub(crate) mod writer;
 
 /// How long a partition that cannot be read is left alone before it is tried again.
 const LOAD_AGAIN: Duration = Duration::from_secs(5);
+/// How long a log that has lost records waits for an in-sync replica that has them to take over.
+const TAKE_OVER_MAX: Duration = Duration::from_secs(60);
 
 /// What time it is on a shard.
 #[derive(Debug, Clone, Copy)]
@@ -170,7 +172,10 @@ impl<M: Machine> Home<M> {
                     self.machine.replay_end(producer, committed, now);
                 }
             };
-            let loaded = loader::load(shard, &self.partition.log, end, replay).await;
+            // A machine that has forgotten a transaction would leave it open for ever.
+            let skips_lost = !self.partition.counts_on_others()
+                || shard.world.now().since(began) > TAKE_OVER_MAX;
+            let loaded = loader::load(shard, &self.partition.log, end, skips_lost, replay).await;
             if self.is_closed() {
                 return false;
             }

@@ -23,11 +23,12 @@ pub(super) enum Found<'a> {
 /// Gives every record of `log` below `end` to `replay`, in order. Returns how many there were.
 ///
 /// # Errors
-/// In words for people: the log cannot be read now.
+/// In words for people: the log cannot be read now, or has lost records and `skips_lost` is false.
 pub(super) async fn load(
     shard: &Shard,
     log: &Log,
     end: Offset,
+    skips_lost: bool,
     mut replay: impl FnMut(Found<'_>, Now),
 ) -> Result<u64, String> {
     let mut count = 0;
@@ -36,7 +37,7 @@ pub(super) async fn load(
         let limit = ReadLimit { max_bytes: READ_BYTES, end, at_least_one: true };
         let read = match log.read(from, limit).await {
             Ok(read) => read,
-            Err(ReadError::Lost(lost)) => {
+            Err(ReadError::Lost(lost)) if skips_lost => {
                 tracing::error!(partition = %log.partition(), ?lost, "records of an internal topic are lost");
                 from = Offset::new(lost.end).ok_or("a loss without an end")?;
                 continue;

@@ -239,10 +239,14 @@ impl Partition {
         replicas.changed.notify_all();
     }
 
+    /// Whether others have to have what is committed here, and can lead it.
+    pub(crate) fn counts_on_others(&self) -> bool {
+        self.replicas.get().is_some_and(|it| it.leader.borrow().counts_on_others())
+    }
+
     /// Whether another broker may lead it by now, without this one having heard of that.
     pub(crate) fn is_in_doubt(&self, shard: &Shard) -> bool {
-        self.replicas.get().is_some_and(|it| it.leader.borrow().counts_on_others())
-            && shard.replication.followers.is_in_doubt(shard.world.now())
+        self.counts_on_others() && shard.replication.followers.is_in_doubt(shard.world.now())
     }
 
     /// Whether clients are at the right place: this broker leads the partition, and does not doubt it.
