@@ -77,3 +77,10 @@ pub fn choose(input: &[u8]) -> Option<(Api, Version, &[u8])> {
     let number = i16::from(number).clamp(*api.served().start(), *api.served().end());
     Some((api, api.version(number)?, body))
 }
+
+/// Insists that two messages are equal. A quota may be NaN, which is not equal to itself, but prints the same.
+pub fn assert_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) {
+    if one != other {
+        assert_eq!(format!("{one:?}"), format!("{other:?}"));
+    }
+}

@@ -18,7 +18,7 @@ fuzz_target!(|input: &[u8]| {
     // Unknown tags are gone; the memory budget of the bytes as they came must not be.
     again.resize(again.len().max(body.len()), 0);
     let reread = AnyRequest::decode(api, &mut Reader::request(&again), version);
-    assert_eq!(reread.as_ref(), Ok(&request));
+    fuzz::assert_same(&reread.as_ref(), &Ok(&request));
     if let AnyRequest::Produce(declared) = request {
         let walk =
             fuzz::bounded(body, 0, |body| ProduceWalk::new(&mut Reader::request(body), version));
@@ -44,6 +44,6 @@ fn bounded_header(input: &[u8]) {
     if let Ok(header) = header {
         let mut again = Vec::new();
         header.encode(&mut again).expect("what was read can be written");
-        assert_eq!(RequestHeader::decode(&mut Reader::request(&again)), Ok(header));
+        fuzz::assert_same(&RequestHeader::decode(&mut Reader::request(&again)), &Ok(header));
     }
 }

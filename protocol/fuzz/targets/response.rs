@@ -18,5 +18,8 @@ fuzz_target!(|input: &[u8]| {
     response.encode(&mut again, version).expect("what was read can be written");
     // Unknown tags are gone; the memory budget of the bytes as they came must not be.
     again.resize(again.len().max(body.len()), 0);
-    assert_eq!(AnyResponse::decode(api, &mut Reader::response(&again), version), Ok(response));
+    fuzz::assert_same(
+        &AnyResponse::decode(api, &mut Reader::response(&again), version),
+        &Ok(response),
+    );
 });
