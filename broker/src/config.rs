@@ -370,8 +370,8 @@ impl FileConfig {
                 return wrong(format!("authorization = {other:?} is unknown; there is \"acl\""));
             }
             None if !self.super_users.is_empty() || self.allow_everyone_if_no_acl_found => {
-                let what = "without authorization = \"acl\" everybody may do everything, and super-users and \
-                            allow-everyone-if-no-acl-found mean nothing";
+                let what = "without authorization = \"acl\" all operations are allowed, and super-users and \
+                            allow-everyone-if-no-acl-found have no effect";
                 return wrong(what.to_owned());
             }
             None if self.audit_topic => {
@@ -383,7 +383,9 @@ impl FileConfig {
             name.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
         };
         if let Some(name) = self.super_users.iter().find(|name| !is_principal(name)) {
-            return wrong(format!("super-users: {name:?} is no principal; write \"User:{name}\""));
+            return wrong(format!(
+                "super-users: {name:?} is not a principal; write \"User:{name}\""
+            ));
         }
         Ok(Some(Authorization {
             super_users: self.super_users.iter().cloned().collect(),

@@ -28,22 +28,22 @@ Examples:
   corelog acl list --principal User:alice
   corelog acl list --toml > rules.toml     to change, and give to 'acl apply'")]
     List(ListArgs),
-    /// Allow or deny something. It counts at once, on open connections too.
+    /// Allow or deny something. Takes effect immediately, on open connections too.
     #[command(after_help = "\
 Examples:
   corelog acl add --allow User:alice --operation write --topic orders
-  corelog acl add --allow User:alice --operation read --topic orders- --prefixed    all that begin so
+  corelog acl add --allow User:alice --operation read --topic orders- --prefixed    all with this prefix
   corelog acl add --allow User:alice --operation read --group billing
   corelog acl add --allow 'User:*' --operation describe --topic '*'
   corelog acl add --deny User:bob --host 10.0.0.7 --operation all --topic orders")]
     Add(AddArgs),
-    /// Remove the rules that fit what is said, and show them.
+    /// Remove the matching rules and show them.
     #[command(after_help = "\
 Examples:
   corelog acl remove --allow User:alice --operation write --topic orders
   corelog acl remove --principal User:alice      all about her")]
     Remove(RemoveArgs),
-    /// Say whether somebody may do something, which rule decides, and what would change it.
+    /// Show whether a principal may do something, which rule decides, and what would change it.
     #[command(after_help = "\
 Examples:
   corelog acl explain alice write topic:orders
@@ -82,7 +82,7 @@ pub(crate) struct ResourceArgs {
     /// The cluster as a whole.
     #[arg(long = "cluster")]
     cluster_wide: bool,
-    /// Mean every name that begins so.
+    /// Treat the name as a prefix.
     #[arg(long)]
     prefixed: bool,
 }
@@ -108,10 +108,10 @@ pub(crate) struct ListArgs {
 /// Who, and what.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RuleArgs {
-    /// Whom to allow it; may be given more than once. 'User:*' is everybody.
+    /// Principal to allow; may be given more than once. 'User:*' is all users.
     #[arg(long, value_name = "User:NAME")]
     allow: Vec<String>,
-    /// Whom to deny it, whatever else allows it.
+    /// Principal to deny; overrides any rule that allows.
     #[arg(long, value_name = "User:NAME")]
     deny: Vec<String>,
     /// What: read, write, create, delete, alter, describe, alter-configs, describe-configs, all ...
@@ -295,13 +295,13 @@ fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError>
     let missing = |what: &str| Err(CliError::Usage(what.to_owned()));
     let (pattern, named) = (resource.pattern()?, resource.named());
     if rule.allow.is_empty() && rule.deny.is_empty() {
-        return missing("say whom: --allow User:NAME or --deny User:NAME");
+        return missing("specify a principal: --allow User:NAME or --deny User:NAME");
     }
     if rule.operation.is_empty() {
-        return missing("say what: --operation read, write, all ...");
+        return missing("specify an operation: --operation read, write, all ...");
     }
     if named.is_empty() {
-        return missing("say where: --topic, --group, --transactional-id or --cluster");
+        return missing("specify a resource: --topic, --group, --transactional-id or --cluster");
     }
     let allowed = rule.allow.iter().map(|who| (who, Permission::Allow));
     let denied = rule.deny.iter().map(|who| (who, Permission::Deny));
@@ -344,7 +344,9 @@ async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result
         say(out, &format!("removed: {acl}"))?;
     }
     if removed.is_empty() {
-        return Err(CliError::Unfinished("no rule fits; 'corelog acl list' shows all".to_owned()));
+        return Err(CliError::Unfinished(
+            "no rule matches; 'corelog acl list' shows all".to_owned(),
+        ));
     }
     Ok(())
 }

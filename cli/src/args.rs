@@ -45,7 +45,7 @@ pub(crate) enum Command {
     Coordinator(CoordinatorArgs),
     /// Run a broker of a cluster.
     Broker(BrokerArgs),
-    /// Ask a broker on this machine how it is.
+    /// Check the health of a broker on this machine.
     Health(HealthArgs),
     /// Say what is slow or missing on this machine, and what to do.
     Doctor(DoctorArgs),
@@ -55,7 +55,7 @@ pub(crate) enum Command {
     /// List, describe, reset and delete consumer groups.
     #[command(subcommand, arg_required_else_help = true)]
     Group(GroupCommand),
-    /// Say who may do what, and why somebody may or may not.
+    /// Manage ACLs and explain authorization decisions.
     #[command(subcommand, arg_required_else_help = true)]
     Acl(AclCommand),
     /// List, describe and abort transactions, and find those that hang.
@@ -91,7 +91,7 @@ pub(crate) struct ClusterArgs {
     /// Speak TLS with brokers whose certificates these authorities have signed; a file in PEM.
     #[arg(long, value_name = "FILE", env = "CORELOG_CA")]
     pub(crate) ca: Option<PathBuf>,
-    /// Prove oneself by this certificate, a file in PEM.
+    /// Client certificate to authenticate with, a PEM file.
     #[arg(long, value_name = "FILE", requires_all = ["ca", "certificate_key"], env = "CORELOG_CERTIFICATE")]
     pub(crate) certificate: Option<PathBuf>,
     /// The certificate's private key.

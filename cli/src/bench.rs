@@ -163,7 +163,7 @@ pub(crate) struct ReadArgs {
     /// Bytes asked for per partition in a fetch.
     #[arg(long, default_value = "1MiB", value_name = "SIZE")]
     partition_bytes: Size,
-    /// How many bytes are worth an answer.
+    /// Minimum bytes per fetch response.
     #[arg(long, default_value = "1", value_name = "SIZE")]
     fetch_bytes_min: Size,
     /// How long the broker may wait for them.

@@ -27,7 +27,7 @@ pub(crate) struct BrokerArgs {
     /// The coordinators of the cluster; one that answers is enough.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     coordinators: Vec<String>,
-    /// Where it stands: replicas are spread over racks, and consumers can read from the nearest.
+    /// The broker's rack: replicas are spread over racks, and consumers can read from the nearest.
     #[arg(long, value_name = "RACK")]
     rack: Option<String>,
     #[command(flatten)]

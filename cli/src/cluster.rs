@@ -186,7 +186,7 @@ pub(crate) struct FinalizeArgs {
 /// `cluster elect`.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
-    /// Partitions that nobody leads, TOPIC:NUMBER: any replica that lives may lead them.
+    /// Partitions without a leader, TOPIC:NUMBER: any live replica may lead them.
     #[arg(long, value_name = "TOPIC:NUMBER", value_parser = place)]
     unclean: Vec<Place>,
     #[command(flatten)]
@@ -208,7 +208,7 @@ struct MovesPartition {
 }
 
 fn place(text: &str) -> Result<Place, String> {
-    let wrong = || format!("{text:?} is no partition; write for example orders:3");
+    let wrong = || format!("{text:?} is not a partition; write for example orders:3");
     let (topic, number) = text.rsplit_once(':').ok_or_else(wrong)?;
     let number = number.parse().ok().filter(|number| *number >= 0).ok_or_else(wrong)?;
     Ok((topic.to_owned(), number))

@@ -45,7 +45,7 @@ pub(crate) struct CoordinatorArgs {
     /// All coordinators, this one included, as the others reach them.
     #[arg(long, value_name = "N@HOST:PORT,...")]
     quorum: String,
-    /// How the kernel is asked for I/O [default: uring, or epoll where io_uring is forbidden].
+    /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
     io: Option<Io>,
     /// Read settings from this TOML file; unknown keys are errors.
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
         let mut out = std::io::stdout().lock();
         let said = writeln!(out, "ready: coordinator {id} on {address}");
         if said.and_then(|()| out.flush()).is_err() {
-            tracing::warn!("nobody reads standard output; serving all the same");
+            tracing::warn!("cannot write to standard output; continuing to serve");
         }
     })
     .map_err(CliError::Coordinator)

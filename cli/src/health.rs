@@ -34,9 +34,9 @@ pub(crate) struct HealthArgs {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Question {
-    /// Does it work at all?
+    /// Liveness: is the broker running?
     Live,
-    /// May clients count on it?
+    /// Readiness: can it serve clients?
     Ready,
 }
 

@@ -11,7 +11,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 pub(crate) fn ready() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = tell(&socket) {
-        tracing::warn!(%error, "systemd does not hear that the process is ready");
+        tracing::warn!(%error, "failed to notify systemd of readiness");
     }
 }
 

@@ -77,7 +77,7 @@ fn template_of(text: &str) -> Result<Vec<Piece>, String> {
                 Some('h') => Piece::Headers,
                 Some('K') => Piece::KeyLength,
                 Some('S') => Piece::ValueLength,
-                Some(other) => return Err(format!("%{other} is no field; see --help")),
+                Some(other) => return Err(format!("%{other} is not a field; see --help")),
                 None => return Err("the template ends in the middle of a field".to_owned()),
             },
             letter => {

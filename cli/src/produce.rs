@@ -61,7 +61,7 @@ pub(crate) struct ProduceArgs {
     /// How records are read from standard input.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "value")]
     format: InputFormat,
-    /// Records are pieces of this size, not lines: for files that are no text.
+    /// Records are pieces of this size, not lines: for binary files.
     #[arg(long, value_name = "SIZE", conflicts_with_all = ["key_separator", "format"])]
     chunk: Option<Size>,
     /// Lines that are empty become tombstones: records without a value.

@@ -44,7 +44,7 @@ pub(crate) struct ServeArgs {
     /// How many cores serve [default: as many as this process may keep busy].
     #[arg(long, value_name = "COUNT")]
     shards: Option<usize>,
-    /// How the kernel is asked for I/O [default: uring, or epoll where io_uring is forbidden].
+    /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
     io: Option<Io>,
     /// Memory for caches, over all shards [default: a quarter of what this process may use, at most 1GiB].
@@ -81,7 +81,7 @@ fn announce(serving: &Serving) {
         "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{others}"
     );
     if said.and_then(|()| out.flush()).is_err() {
-        tracing::warn!("nobody reads standard output; serving all the same");
+        tracing::warn!("cannot write to standard output; continuing to serve");
     }
 }
 

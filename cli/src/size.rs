@@ -31,34 +31,34 @@ impl FromStr for Size {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (number, unit) = number_and_unit(text)
-            .ok_or_else(|| format!("{text:?} is no size; write for example 64MiB"))?;
+            .ok_or_else(|| format!("{text:?} is not a size; write for example 64MiB"))?;
         let shift = match unit.to_ascii_lowercase().trim_end_matches("ib").trim_end_matches('b') {
             "" => 0,
             "k" => 10,
             "m" => 20,
             "g" => 30,
             "t" => 40,
-            _ => return Err(format!("{unit:?} is no unit of size; use KiB, MiB, GiB or TiB")),
+            _ => return Err(format!("{unit:?} is not a unit of size; use KiB, MiB, GiB or TiB")),
         };
         let bytes = number.checked_mul(1 << shift);
-        bytes.map(Self).ok_or_else(|| format!("{text} is more than fits in 64 bits"))
+        bytes.map(Self).ok_or_else(|| format!("{text} does not fit in 64 bits"))
     }
 }
 
 /// Reads a span of time; a bare number means milliseconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = number_and_unit(text)
-        .ok_or_else(|| format!("{text:?} is no span of time; write for example 500ms or 10m"))?;
+        .ok_or_else(|| format!("{text:?} is not a duration; write for example 500ms or 10m"))?;
     let milliseconds = match unit {
         "" | "ms" => 1,
         "s" => 1_000,
         "m" | "min" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        _ => return Err(format!("{unit:?} is no unit of time; use ms, s, m, h or d")),
+        _ => return Err(format!("{unit:?} is not a unit of time; use ms, s, m, h or d")),
     };
     let span = number.checked_mul(milliseconds).map(Duration::from_millis);
-    span.ok_or_else(|| format!("{text} is more than fits in 64 bits"))
+    span.ok_or_else(|| format!("{text} does not fit in 64 bits"))
 }
 
 fn number_and_unit(text: &str) -> Option<(u64, &str)> {

@@ -17,19 +17,19 @@ use crate::unread::human_span;
 /// What to do with transactions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransactionCommand {
-    /// List transactional ids, and where each stands.
+    /// List transactional ids and their states.
     #[command(after_help = "\
 Examples:
   corelog transaction list
   corelog transaction list --state Ongoing --json | jq -r .id")]
     List(ListArgs),
-    /// Show where a transactional id stands, and which partitions are part of its transaction.
+    /// Show the state of a transactional id, and which partitions are part of its transaction.
     #[command(after_help = "\
 Examples:
   corelog transaction describe billing-1
   corelog transaction describe billing-1 --json")]
     Describe(DescribeArgs),
-    /// Abort the open transaction of a transactional id. Its producer is fenced: it gets an error and must begin anew.
+    /// Abort the open transaction of a transactional id. Its producer is fenced: it gets an error and must start over.
     #[command(after_help = "\
 Examples:
   corelog transaction abort billing-1")]
@@ -50,7 +50,7 @@ Examples:
 /// `transaction list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only those that stand here: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort.
+    /// Only those in this state: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort.
     #[arg(long, value_name = "STATE")]
     state: Option<String>,
     /// One JSON object per line.
@@ -204,7 +204,7 @@ async fn abort(cluster: &Cluster, args: &AbortArgs, out: &mut dyn Write) -> Resu
         admin.abort_transaction(id).await?;
         say(
             out,
-            &format!("{id} has no open transaction any more, and its producer must begin anew"),
+            &format!("{id} has no open transaction any more, and its producer must start over"),
         )?;
     }
     Ok(())

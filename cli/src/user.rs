@@ -29,7 +29,7 @@ Examples:
     Add(AddArgs),
     /// List users and how they can log in.
     List(ListArgs),
-    /// Take a user's password away. His connections end within seconds.
+    /// Remove a user's password. The user's connections close within seconds.
     Remove(RemoveArgs),
 }
 

@@ -133,7 +133,7 @@ fn what_keeps_it_from_starting_is_one_line() {
         (&*other, &taken, alone(&taken), "cannot listen on"),
         (dir.path(), &free[1], alone(&free[1]), "is in use by another process"),
         (&*other, &free[1], format!("2@{}", free[1]), "coordinator 1 is not in the quorum"),
-        (&*other, &free[1], "1".to_owned(), "names no quorum"),
+        (&*other, &free[1], "1".to_owned(), "is not a valid quorum"),
     ];
     for (dir, listen, quorum, expected) in cases {
         let ended = command(1, dir, listen, &quorum).output().expect("the binary was built");

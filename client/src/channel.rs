@@ -382,7 +382,7 @@ async fn resolve(
     }
     let (host, port) = match address.rsplit_once(':') {
         Some((host, port)) if !host.ends_with(':') => {
-            let port = port.parse::<u16>().map_err(|_invalid| format!("{port:?} is no port"))?;
+            let port = port.parse::<u16>().map_err(|_invalid| format!("{port:?} is not a port"))?;
             (host.to_owned(), port)
         }
         Some(_) | None => (address.to_owned(), default_port),

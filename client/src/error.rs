@@ -70,7 +70,7 @@ pub enum ClientError {
         message: Option<String>,
     },
     /// The cluster has no such topic.
-    #[error("no topic is called {0:?}")]
+    #[error("topic {0:?} does not exist")]
     NoSuchTopic(String),
     /// The topic has no such partition.
     #[error("topic {topic:?} has no partition {partition}")]

@@ -102,7 +102,7 @@ pub struct Quorum(pub(crate) BTreeMap<u32, String>);
 
 /// A text that names no quorum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} names no quorum: {why}. Write 1@HOST:PORT,2@HOST:PORT,3@HOST:PORT")]
+#[error("{text:?} is not a valid quorum: {why}. Write 1@HOST:PORT,2@HOST:PORT,3@HOST:PORT")]
 pub struct InvalidQuorum {
     text: String,
     why: &'static str,
@@ -211,7 +211,7 @@ pub enum StartError {
         id: u32,
     },
     /// Something that only this disk had is damaged.
-    #[error("{}: {what}. Nobody else has what it held: restore the directory", dir.display())]
+    #[error("{}: {what}. No other coordinator has its data: restore the directory", dir.display())]
     Damaged {
         /// The directory.
         dir: PathBuf,

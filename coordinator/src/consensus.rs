@@ -125,7 +125,7 @@ impl Consensus {
         }
         // What the library refuses is from a member that is none any more, or older than what is known.
         if let Err(error) = self.node.step(message.into_inner()) {
-            tracing::debug!(%error, "a message is passed over");
+            tracing::debug!(%error, "a message is ignored");
         }
         self.draw_timeout();
         true

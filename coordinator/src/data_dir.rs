@@ -163,7 +163,7 @@ impl Directory {
         tracing::error!(
             dir = %dir.display(),
             aside = %aside.display(),
-            "{why}: this coordinator begins anew, and the others fill it"
+            "{why}: this coordinator starts empty and recovers from the others"
         );
         self.world.disk().create_dir_all(&aside).await.map_err(|error| self.failed(error))?;
         // The ballot goes last: until then the next start finds the same damage and goes on here.

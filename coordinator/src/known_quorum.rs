@@ -34,7 +34,7 @@ impl KnownQuorum {
         let bytes = self.world.disk().read_to_end(&self.path, BYTES_MAX).await?;
         let text = String::from_utf8_lossy(&bytes);
         Ok(Quorum::parse(&text).unwrap_or_else(|error| {
-            tracing::error!(path = %self.path.display(), %error, "a damaged list of coordinators is passed over");
+            tracing::error!(path = %self.path.display(), %error, "a damaged list of coordinators is ignored");
             Quorum::default()
         }))
     }

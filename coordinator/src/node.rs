@@ -315,7 +315,7 @@ impl Node {
             return self.state.borrow_mut().decide(entry).map_err(|error| error.to_string());
         }
         let change = Change::decode(&entry.context);
-        let change = change.ok_or_else(|| format!("entry {} changes nobody", entry.index))?;
+        let change = change.ok_or_else(|| format!("entry {} changes no member", entry.index))?;
         let members = self.consensus.borrow_mut().apply_change(&change);
         let members = members.ok_or_else(|| format!("{change:?} is not possible"))?;
         tracing::info!(?change, voters = members.0.len(), "the quorum has changed");

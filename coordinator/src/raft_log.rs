@@ -225,7 +225,7 @@ impl RaftLog {
                 for record in batch.records() {
                     let record = record.map_err(damaged)?;
                     let line = decode(record.value.unwrap_or_default());
-                    let line = line.ok_or_else(|| damaged("a line that no release writes"))?;
+                    let line = line.ok_or_else(|| damaged("an entry in an unknown format"))?;
                     let offset = Offset::new(record.offset).ok_or_else(|| damaged("an offset"))?;
                     self.places.borrow_mut().note(&line, offset);
                     replay.take(line);
@@ -234,7 +234,7 @@ impl RaftLog {
                 rest = after;
             }
             if from <= before {
-                return Err(damaged("nothing is where something was"));
+                return Err(damaged("previously written data is missing"));
             }
         }
         Ok(())

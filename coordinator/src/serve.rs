@@ -146,7 +146,7 @@ impl Server {
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "it takes too long".to_owned(),
         };
-        tracing::info!(%peer, reason, "connection closed: no member of the cluster");
+        tracing::info!(%peer, reason, "connection closed: not a member of the cluster");
         None
     }
 
@@ -200,7 +200,7 @@ impl Server {
             NoAnswer::NotController => self.elsewhere(),
             NoAnswer::StaleEpoch => Fault::Refused(
                 ErrorCode::StaleBrokerEpoch,
-                "the registration does not count any more: register again".to_owned(),
+                "the registration is no longer valid: register again".to_owned(),
             ),
             NoAnswer::NeedsFormats(level) => Fault::Refused(
                 ErrorCode::UnsupportedVersion,
@@ -383,10 +383,9 @@ impl Connection {
             Kind::SnapshotPiece => self.snapshot_piece(frame).await,
             Kind::Greet => self.greet(frame),
             Kind::Quorum => self.quorum(frame),
-            Kind::Hello | Kind::Raft | Kind::Error => Err(Fault::Refused(
-                ErrorCode::InvalidRequest,
-                "this frame cannot stand here".to_owned(),
-            )),
+            Kind::Hello | Kind::Raft | Kind::Error => {
+                Err(Fault::Refused(ErrorCode::InvalidRequest, "unexpected frame".to_owned()))
+            }
             Kind::Metadata
             | Kind::Produce
             | Kind::Fetch

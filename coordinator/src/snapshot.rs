@@ -106,7 +106,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
         let (address, after) = rest.split_at_checked(length).ok_or(Damaged("it ends early"))?;
         let address = String::from_utf8(address.to_vec());
         rest = after;
-        let address = address.map_err(|_not_utf8| Damaged("an address is no text"))?;
+        let address = address.map_err(|_not_utf8| Damaged("an address is not UTF-8"))?;
         members.known.insert(disk, Member { id, address });
     }
     let wrong = Damaged("its metadata cannot be read");

@@ -78,9 +78,9 @@ error_codes! {
     11 StaleControllerEpoch "STALE_CONTROLLER_EPOCH" final: "The controller moved on to a newer epoch.";
     12 OffsetMetadataTooLarge "OFFSET_METADATA_TOO_LARGE" final: "The text committed with an offset is too long.";
     13 NetworkException "NETWORK_EXCEPTION" retriable: "The connection ended before the answer came.";
-    14 CoordinatorLoadInProgress "COORDINATOR_LOAD_IN_PROGRESS" retriable: "The group's home is still reading its state.";
-    15 CoordinatorNotAvailable "COORDINATOR_NOT_AVAILABLE" retriable: "The group has no home at the moment.";
-    16 NotCoordinator "NOT_COORDINATOR" retriable: "The group's home is another broker.";
+    14 CoordinatorLoadInProgress "COORDINATOR_LOAD_IN_PROGRESS" retriable: "The coordinator is still loading its state.";
+    15 CoordinatorNotAvailable "COORDINATOR_NOT_AVAILABLE" retriable: "The coordinator is not available.";
+    16 NotCoordinator "NOT_COORDINATOR" retriable: "This broker is not the coordinator.";
     17 InvalidTopicException "INVALID_TOPIC_EXCEPTION" final: "The topic's name is not allowed.";
     18 RecordListTooLarge "RECORD_LIST_TOO_LARGE" final: "A batch exceeds what a segment can hold.";
     19 NotEnoughReplicas "NOT_ENOUGH_REPLICAS" retriable: "Fewer replicas are in sync than the topic demands; nothing was written.";
@@ -101,9 +101,9 @@ error_codes! {
     34 IllegalSaslState "ILLEGAL_SASL_STATE" final: "Not valid at this point of authentication.";
     35 UnsupportedVersion "UNSUPPORTED_VERSION" final: "The broker does not speak this version of the API.";
     36 TopicAlreadyExists "TOPIC_ALREADY_EXISTS" final: "A topic of this name exists.";
-    37 InvalidPartitions "INVALID_PARTITIONS" final: "A number of partitions that cannot be.";
+    37 InvalidPartitions "INVALID_PARTITIONS" final: "The number of partitions is invalid.";
     38 InvalidReplicationFactor "INVALID_REPLICATION_FACTOR" final: "Fewer than one replica, or more than there are brokers.";
-    39 InvalidReplicaAssignment "INVALID_REPLICA_ASSIGNMENT" final: "The replicas named for a partition cannot be.";
+    39 InvalidReplicaAssignment "INVALID_REPLICA_ASSIGNMENT" final: "The replica assignment is invalid.";
     40 InvalidConfig "INVALID_CONFIG" final: "A configuration value is not allowed.";
     41 NotController "NOT_CONTROLLER" retriable: "This broker is not the controller.";
     42 InvalidRequest "INVALID_REQUEST" final: "The request contradicts itself or breaks a limit.";
@@ -116,7 +116,7 @@ error_codes! {
     49 InvalidProducerIdMapping "INVALID_PRODUCER_ID_MAPPING" final: "The producer id does not belong to the transactional id.";
     50 InvalidTransactionTimeout "INVALID_TRANSACTION_TIMEOUT" final: "The transaction's timeout exceeds the broker's limit.";
     51 ConcurrentTransactions "CONCURRENT_TRANSACTIONS" retriable: "An earlier transaction of the same id has not ended.";
-    52 TransactionCoordinatorFenced "TRANSACTION_COORDINATOR_FENCED" final: "The transaction's home has moved on to a newer epoch.";
+    52 TransactionCoordinatorFenced "TRANSACTION_COORDINATOR_FENCED" final: "The transaction coordinator has moved on to a newer epoch.";
     53 TransactionalIdAuthorizationFailed "TRANSACTIONAL_ID_AUTHORIZATION_FAILED" final: "Not allowed on this transactional id.";
     54 SecurityDisabled "SECURITY_DISABLED" final: "No authorizer is configured.";
     55 OperationNotAttempted "OPERATION_NOT_ATTEMPTED" final: "Not tried, because another part of the request failed.";
@@ -127,7 +127,7 @@ error_codes! {
     60 ReassignmentInProgress "REASSIGNMENT_IN_PROGRESS" final: "The partition is being moved.";
     61 DelegationTokenAuthDisabled "DELEGATION_TOKEN_AUTH_DISABLED" final: "Delegation tokens are switched off.";
     62 DelegationTokenNotFound "DELEGATION_TOKEN_NOT_FOUND" final: "No such delegation token.";
-    63 DelegationTokenOwnerMismatch "DELEGATION_TOKEN_OWNER_MISMATCH" final: "The delegation token belongs to somebody else.";
+    63 DelegationTokenOwnerMismatch "DELEGATION_TOKEN_OWNER_MISMATCH" final: "The delegation token belongs to another principal.";
     64 DelegationTokenRequestNotAllowed "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED" final: "Delegation tokens cannot be asked for on this connection.";
     65 DelegationTokenAuthorizationFailed "DELEGATION_TOKEN_AUTHORIZATION_FAILED" final: "Not allowed on this delegation token.";
     66 DelegationTokenExpired "DELEGATION_TOKEN_EXPIRED" final: "The delegation token has expired.";

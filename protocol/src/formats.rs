@@ -23,7 +23,7 @@ pub const LEVELS: &[(i16, &str)] = &[
     (
         REGISTRATIONS,
         "a broker whose directory was restored from a copy older than its last start is noticed; where others have its \
-         records, they are copied anew",
+         records, they are copied again",
     ),
 ];
 

@@ -23,7 +23,7 @@ pub enum FrameError {
         max_bytes: usize,
     },
     /// Less than any request has, or a negative length.
-    #[error("a frame of {0} bytes is no request")]
+    #[error("a frame of {0} bytes is not a request")]
     TooSmall(i32),
     /// The peer begins a TLS handshake on a port without TLS.
     #[error("the peer speaks TLS to a port without it (check security.protocol)")]

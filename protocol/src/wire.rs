@@ -24,7 +24,7 @@ pub struct Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// A field carries a value that this version has no place for, and dropping it would change the meaning.
-    #[error("{field} cannot be said in version {version}")]
+    #[error("{field} cannot be encoded in version {version}")]
     NotInVersion {
         /// The field.
         field: &'static str,

@@ -26,7 +26,7 @@ const SALT_BYTES: usize = 25;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// It does not keep to the mechanism.
-    #[error("the client's message is not what SCRAM has there")]
+    #[error("malformed SCRAM message from the client")]
     Malformed,
     /// It wants what is not offered, such as a binding to TLS.
     #[error("the client asks for an extension of SCRAM that is not offered")]

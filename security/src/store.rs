@@ -49,11 +49,11 @@ pub type Contents = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// It is none, or has parts that nobody writes.
-    #[error("it is no key store in PKCS#12")]
+    #[error("it is not a key store in PKCS#12")]
     Malformed,
     /// It is encrypted in a way that is not trusted any more.
     #[error(
-        "it is not encrypted by AES and PBKDF2: `keytool -importkeystore` or `openssl pkcs12 -export` of today write it anew"
+        "it is not encrypted by AES and PBKDF2: `keytool -importkeystore` or `openssl pkcs12 -export` in a current version can convert it"
     )]
     Cipher,
     /// What comes of decrypting it makes no sense.

@@ -82,7 +82,7 @@ pub async fn connect(
     let host = trust.name.unwrap_or(host);
     let name = ServerName::try_from(host.to_owned());
     let name =
-        name.map_err(|_other| rustls::Error::General(format!("{host:?} is no host name")))?;
+        name.map_err(|_other| rustls::Error::General(format!("{host:?} is not a host name")))?;
     let connection = UnbufferedClientConnection::new(Arc::clone(&trust.config), name)?;
     complete(world, stream, connection, &Semaphore::new(1)).await
 }

@@ -50,7 +50,7 @@ enum Material {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It is no signed token.
-    #[error("this is no signed token")]
+    #[error("this is not a signed token")]
     Malformed,
     /// It is signed in a way that is not trusted, such as not at all.
     #[error("the algorithm {0:?} is not trusted")]
@@ -59,10 +59,10 @@ pub enum TokenError {
     #[error("it is not signed by a key that is known")]
     Signature,
     /// A claim is missing or another one than is expected.
-    #[error("its claim {0:?} does not fit")]
+    #[error("its claim {0:?} does not match")]
     Claim(String),
     /// It is too old, or too young.
-    #[error("it does not hold at this time")]
+    #[error("it has expired or is not yet valid")]
     Time,
 }
 

@@ -90,7 +90,7 @@ fn users_come_by(dialect: &str) {
     let (may, said) = run(corelog(&fixture, by("carol"), &["topic", "list"]), "");
     assert!(!may && said.contains("Authentication failed"), "{said}");
     let log = fixture.log();
-    assert!(!log.contains("login has run out"), "a login was not renewed: {log}");
+    assert!(!log.contains("session expired"), "a login was not renewed: {log}");
     fixture.finish();
 }
 

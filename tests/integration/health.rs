@@ -61,7 +61,7 @@ fn a_cluster_that_falls_apart_takes_brokers_out_of_service_and_kills_none() {
     cluster.brokers[1].kill().unwrap();
     let alone = cluster.brokers[0].plan.clone();
     alone.await_readiness(false, PATIENCE).unwrap();
-    assert!(alone.get("/health/ready").unwrap().contains("nobody in the cluster hears"));
+    assert!(alone.get("/health/ready").unwrap().contains("cannot reach the cluster"));
     assert!(alone.get("/health/live").unwrap().starts_with("HTTP/1.1 200 "));
 
     cluster.coordinators[0].start().unwrap();

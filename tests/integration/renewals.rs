@@ -111,7 +111,7 @@ fn s26_a_certificate_is_exchanged_under_load() {
             ] {
                 fs::write(dir.join("server.crt"), wrong).unwrap();
                 fixture.await_log(hint);
-                fixture.await_log("the certificate stays the old one");
+                fixture.await_log("failed to reload the certificate");
                 assert_eq!(fixture.plan.metric(STALE).unwrap(), 1.0, "{hint}");
                 assert_eq!(met(&client, port), "second");
             }
@@ -278,7 +278,7 @@ fn key_stores_of_openssl_and_java_are_read() {
     give("old.p12");
     fixture.await_log("it is not encrypted by aes and pbkdf2");
     fs::write(dir.join("server.p12"), "garbage").unwrap();
-    fixture.await_log("it is no key store in pkcs#12");
+    fixture.await_log("it is not a key store in pkcs#12");
     give("openssl.p12");
     until(|| met(&client, port) == "openssl");
     fs::write(&password, "a guess").unwrap();

@@ -95,7 +95,7 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
         assert!(enter(port, &old.token("alice")).is_none(), "{hint}");
     };
     drop(web);
-    goes_on(&fixture, "the keys for tokens stay the old ones");
+    goes_on(&fixture, "keeping the previous keys");
     let web = Web::start(web_port, None, &keys(&[&new])).unwrap();
     until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
     let mut cut = keys(&[&old, &new]);
@@ -105,8 +105,8 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
         ("localhost answers 503", "HTTP/1.1 503 Service Unavailable\r\n\r\n".to_owned()),
         ("localhost does not answer in http", "SSH-2.0-OpenSSH\r\n".to_owned()),
         ("localhost answers with more than a megabyte", format!("{head}{}", " ".repeat(3 << 20))),
-        ("this is no set of keys: expected", format!("{head}<html>")),
-        ("this is no set of keys: eof", format!("{head}{cut}")),
+        ("invalid jwks: expected", format!("{head}<html>")),
+        ("invalid jwks: eof", format!("{head}{cut}")),
         ("no key in it can be used", format!("{head}{{\"keys\":[]}}")),
     ];
     for (hint, answer) in rows {

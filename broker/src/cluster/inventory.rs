@@ -125,13 +125,9 @@ async fn sweep(shard: &Rc<Shard>, held: &[Held]) {
     match DataDir::sweep(&shard.world, &shard.config.dir, &known).await {
         Ok(Swept { strays: 0, lost: 0 }) => {}
         Ok(Swept { strays, lost }) => {
-            tracing::warn!(
-                strays,
-                lost,
-                "files that nothing explains were put into .stray and .lost"
-            );
+            tracing::warn!(strays, lost, "unknown files were moved to .stray and .lost");
         }
-        Err(error) => tracing::warn!(%error, "the directory could not be looked over"),
+        Err(error) => tracing::warn!(%error, "failed to scan the data directory"),
     }
 }
 

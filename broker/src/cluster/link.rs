@@ -128,13 +128,13 @@ impl Link {
         let held = inventory::survey(shard).await?;
         if link.remembered.is_outdated(tail.image(), &link.record) {
             tracing::warn!(
-                "the directory is a copy from before this broker's last start; its logs are copied anew where others have them"
+                "the directory is a copy from before this broker's last start; its logs are copied again where others have them"
             );
         }
         // Whoever counts on a replica here that lost something must know before it can lead.
         let lost = inventory::lost(shard, tail.image(), &held);
         for partition in &lost {
-            tracing::warn!(%partition, "the log is missing or has lost records; it is copied anew where others have it");
+            tracing::warn!(%partition, "the log is missing or has lost records; it is copied again where others have it");
         }
         let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
         let epoch = link.register(shard, lost).await?;
@@ -235,7 +235,7 @@ impl Link {
                     return Err(error);
                 }
                 Err(error) if !shard.is_stopping() => {
-                    tracing::error!(%error, "cannot write down what the cluster has agreed on; trying again");
+                    tracing::error!(%error, "failed to persist cluster state; retrying");
                     shard.world.sleep(WRITE_AGAIN).await;
                 }
                 noted => return noted,
@@ -282,7 +282,7 @@ impl Link {
                 Reply::Registered(Err(refusal))
                     if refusal.code == ErrorCode::DuplicateBrokerRegistration =>
                 {
-                    tracing::warn!(%refusal, "the controller does not take this broker yet");
+                    tracing::warn!(%refusal, "the controller does not accept this broker yet");
                     shard.world.sleep(10 * PAUSE).await;
                     if shard.world.is_stopping() {
                         return Err(ChangeError::Stopping);

@@ -229,14 +229,14 @@ impl JwksSource {
 
 impl FileOauth {
     fn meant(self, folder: &Path) -> Result<OauthConfig, &'static str> {
-        let jwks = JwksSource::parse(&self.jwks, folder).ok_or("`jwks` is no address")?;
+        let jwks = JwksSource::parse(&self.jwks, folder).ok_or("`jwks` is not a valid address")?;
         if self.issuer.is_none() {
-            return Err("`issuer` is missing: whose tokens are to be believed?");
+            return Err("`issuer` is missing: set it to the trusted token issuer");
         }
         if self.audience.is_empty() && !self.allow_any_audience {
             return Err(
-                "`audience` is missing: tokens that were made for other services would let people in here. \
-                        `allow-any-audience = true` lets them",
+                "`audience` is missing: tokens issued for other services would be accepted. \
+                        `allow-any-audience = true` allows that",
             );
         }
         let refresh_ms = self.refresh_ms.unwrap_or(JWKS_REFRESH_MS);
@@ -311,7 +311,7 @@ impl FileListener {
         }
         if self.client_crl.is_some() && self.client_auth == FileClientAuth::None {
             return Err(unfit(
-                "`client-crl` needs `client-auth`: nobody is asked for a certificate",
+                "`client-crl` needs `client-auth`: no client is asked for a certificate",
             ));
         }
         let has_tls = matches!(self.protocol, Protocol::Ssl | Protocol::SaslSsl);
@@ -352,7 +352,7 @@ impl FileListener {
                 return Err(unfit("`mechanisms` is for SASL_PLAINTEXT and SASL_SSL"));
             }
             (true, Some(named)) if named.is_empty() => {
-                return Err(unfit("`mechanisms` names none, and nobody could log in"));
+                return Err(unfit("`mechanisms` is empty, so no client could log in"));
             }
             (true, Some(named)) => named,
             // A password that anybody can read is sent only where somebody has asked for that.
@@ -368,8 +368,8 @@ impl FileListener {
         let asks_who = has_logins || self.client_auth == FileClientAuth::Required;
         if !asks_who && !address.ip().is_loopback() && !self.allow_anybody {
             return Err(unfit(
-                "everybody who reaches this address could read, write and delete everything: choose SASL, or SSL with \
-                 `client-auth = \"required\"`, or say `allow-anybody = true`",
+                "any client that reaches this address could read, write and delete everything: choose SASL, or SSL with \
+                 `client-auth = \"required\"`, or set `allow-anybody = true`",
             ));
         }
         let mapping = Rules::parse(self.principal_mapping.as_deref().unwrap_or_default());

@@ -34,8 +34,7 @@ pub(super) fn check_creation(request: NewTopic) -> Result<NewTopic, Refusal> {
     if !topic_name::collide(&request.name, AUDIT) {
         return Ok(request);
     }
-    let message =
-        format!("'{AUDIT}' is made by brokers that have audit-topic = true, and by nobody else.");
+    let message = format!("'{AUDIT}' can only be created by brokers that have audit-topic = true.");
     Err(Refusal { code: ErrorCode::InvalidTopicException, message })
 }
 

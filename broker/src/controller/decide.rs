@@ -78,7 +78,7 @@ fn refusal(error: &ChangeError) -> Refusal {
 pub(crate) fn unexpected() -> Refusal {
     Refusal {
         code: ErrorCode::UnknownServerError,
-        message: "the controller answered another question".to_owned(),
+        message: "unexpected response from the controller".to_owned(),
     }
 }
 

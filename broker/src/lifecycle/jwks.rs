@@ -85,7 +85,7 @@ impl Watched {
             Ok(text) if text == self.seen => Ok(None),
             Ok(text) => match KeySet::parse(&text) {
                 Ok(keys) => Ok(Some((keys, text))),
-                Err(error) => Err(format!("this is no set of keys: {error}")),
+                Err(error) => Err(format!("invalid JWKS: {error}")),
             },
             Err(error) => Err(error),
         };
@@ -108,7 +108,7 @@ impl Watched {
         };
         shard.note_stale(listener, Renewed::Keys, complaint.is_some());
         if let Some(error) = complaint.as_ref().filter(|_| complaint != self.complaint) {
-            tracing::warn!(listener, error, "the keys for tokens stay the old ones");
+            tracing::warn!(listener, error, "failed to refresh JWKS; keeping the previous keys");
         }
         self.complaint = complaint;
     }

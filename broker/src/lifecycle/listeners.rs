@@ -35,7 +35,7 @@ pub(super) async fn prepare(
     for (what, at) in [("kafka", config.kafka), ("native", config.native)] {
         if !at.ip().is_loopback() {
             tracing::warn!(
-                "{what} {at}: everybody who reaches this address can read, write and delete everything; \
+                "{what} {at}: any client that reaches this address can read, write and delete everything; \
                  docs/security.md says how to change that"
             );
         }
@@ -144,7 +144,11 @@ async fn renew(shard: Rc<Shard>, listener: Prepared) {
                 // Half-written files are whole a moment later, but not if they are wrong.
                 let error = error.to_string();
                 if error != complaint {
-                    tracing::warn!(listener = name, error, "the certificate stays the old one");
+                    tracing::warn!(
+                        listener = name,
+                        error,
+                        "failed to reload the certificate; keeping the previous one"
+                    );
                     complaint = error;
                 }
             }

@@ -45,7 +45,7 @@ pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
                 return Err(format!("user {name}: {refusal}"));
             }
         }
-        Ok(_) => return Err("the controller answered another question".to_owned()),
+        Ok(_) => return Err("unexpected response from the controller".to_owned()),
         Err(refusal) => return Err(refusal.to_string()),
     }
     tracing::info!(users = names, "these users can log in from now on");

@@ -103,7 +103,7 @@ pub(crate) async fn report(shard: Rc<Shard>) {
         let broker = shard.node.broker_id;
         let epoch = shard.view.image().broker(broker).map_or(-1, |it| it.epoch);
         if let Err(error) = shard.decide(Command::ReportLoss { broker, epoch, logs }).await {
-            tracing::debug!(%error, "the controller has not heard of it; it is told again");
+            tracing::debug!(%error, "the controller was not notified; retrying");
         }
     }
 }

@@ -138,7 +138,7 @@ async fn refused(
             Some(login) => login::visitor(shard, peer, &login).await,
             None => None,
         };
-        let Some(user) = user else { return Some((UNAUTHORIZED, "who are you?\n")) };
+        let Some(user) = user else { return Some((UNAUTHORIZED, "authentication required\n")) };
         Principal::user(&user)
     };
     let caller = Rc::new(Caller::new(principal, (peer, shard.world.now()), Rc::clone(door)));
@@ -239,7 +239,7 @@ fn gauges(shard: &Shard) -> Gauges {
         ("corelog_waiting_fetches", "Fetches waiting.", shard.waiting_fetches.get() as f64),
         (
             "corelog_listeners_stale",
-            "Certificates and keys for tokens whose newest version cannot be used: the one before counts.",
+            "Certificates and keys for tokens whose newest version cannot be used: the previous one stays in use.",
             shard.stale_count() as f64,
         ),
         (

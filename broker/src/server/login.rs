@@ -106,7 +106,7 @@ impl Login {
     pub(crate) fn missing(&self) -> &'static str {
         match self.is_stranger() {
             true => "a request before the login",
-            false => "a request after the login has run out",
+            false => "a request after the SASL session expired",
         }
     }
 
@@ -344,7 +344,7 @@ fn is_another(login: &Login, now: &Held) -> bool {
 /// PLAIN: the password is checked against a credential of SCRAM, on another thread because that takes milliseconds.
 async fn by_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
     let Some((user, password)) = plain::parse(message) else {
-        return Outcome::Failed(String::new(), "the message is not what PLAIN has".to_owned());
+        return Outcome::Failed(String::new(), "malformed PLAIN message".to_owned());
     };
     let image = shard.view.image();
     let mut hashes = ScramMechanism::ALL.into_iter();
@@ -379,7 +379,7 @@ fn by_token(shard: &Rc<Shard>, login: &Login, listener: &Listener, message: &[u8
         return resign("there are no keys".to_owned());
     };
     let Some(token) = token::parse(message) else {
-        return resign("the message is not what OAUTHBEARER has".to_owned());
+        return resign("malformed OAUTHBEARER message".to_owned());
     };
     let keys = tokens.keys.borrow().clone();
     let now_ms = shard.world.wall_ms();

@@ -139,7 +139,7 @@ pub(crate) async fn handle(connection: &Rc<Connection>, bytes: Bytes, arrived: N
         Err(error) => return close(connection, &error),
     };
     if frame.is_answer() {
-        return Handled::Close("an answer that nobody waits for");
+        return Handled::Close("unexpected response frame");
     }
     if let Some(login) = connection.login.as_ref().filter(|_| connection.greeted.get()) {
         match login::call(&frame) {
@@ -216,7 +216,7 @@ async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
             Err(Fault::refused(ErrorCode::MismatchedEndpointType, "this is for a coordinator"))
         }
         Kind::Error => {
-            Err(Fault::refused(ErrorCode::InvalidRequest, "an error answers, and asks nothing"))
+            Err(Fault::refused(ErrorCode::InvalidRequest, "an error frame is not a valid request"))
         }
     };
     Ok(owe(answer?, Stage::OtherTotal))

@@ -69,7 +69,7 @@ counters! {
     Refused "corelog_connections_refused_total"
         "Connections closed at once because a limit was reached.";
     Unauthorized "corelog_unauthorized_total"
-        "Times somebody was refused what he has no right to.";
+        "Operations denied by authorization.";
     AuditDropped "corelog_audit_dropped_total"
         "Refusals, failed logins and failed changes that were too many to be written to the audit log.";
     AuditLost "corelog_audit_lost_total"
@@ -77,19 +77,19 @@ counters! {
     HeldBack "corelog_held_back_total"
         "Times a connection was not read for a while because its client was over a quota.";
     IdleClosed "corelog_connections_idle_closed_total"
-        "Connections closed for being silent.";
+        "Connections closed for being idle.";
     BadFrame "corelog_frames_bad_total"
-        "Connections closed for a frame that cannot be one.";
+        "Connections closed because of an invalid frame.";
     SlowFrame "corelog_frames_slow_total"
         "Connections closed because a frame did not arrive in time.";
     NotAdmitted "corelog_connections_not_admitted_total"
-        "Connections closed because the client did not prove who it is.";
+        "Connections closed because authentication failed.";
     LoggedIn "corelog_logins_total"
         "Logins by SASL that have succeeded.";
     LoggedOut "corelog_logins_withdrawn_total"
         "Connections closed because the user's credential was changed or removed.";
     SlowLogin "corelog_logins_slow_total"
-        "Connections closed because the client took too long to prove who it is.";
+        "Connections closed because authentication timed out.";
     Requests "corelog_requests_total"
         "Requests answered, of every kind.";
     ProduceRequests "corelog_produce_requests_total"
@@ -125,9 +125,9 @@ counters! {
     ShareAccepted "corelog_share_accepted_total"
         "Records that members of share groups accepted.";
     ShareReleased "corelog_share_released_total"
-        "Records that they gave back.";
+        "Records that members of share groups released.";
     ShareRejected "corelog_share_rejected_total"
-        "Records that they rejected.";
+        "Records that members of share groups rejected.";
     ShareTimedOut "corelog_share_timed_out_total"
         "Records that were given back because a member took too long.";
     ShareDeadLetters "corelog_share_dead_letters_total"

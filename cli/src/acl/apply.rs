@@ -215,8 +215,8 @@ host = "10.0.0.7"
         let wrong = [
             ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]\ntopc = \"x\"", "topc"),
             ("[[rule]]\nallow = [\"a\"]\noperations = [\"fly\"]\ntopic = \"x\"", "rule 1: \"fly\""),
-            ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]", "say where"),
-            ("[[rule]]\noperations = [\"read\"]\ntopic = \"x\"", "say whom"),
+            ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]", "specify a resource"),
+            ("[[rule]]\noperations = [\"read\"]\ntopic = \"x\"", "specify a principal"),
             (
                 "[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]\ntopic = \"*\"\nprefixed = true",
                 "asterisk",

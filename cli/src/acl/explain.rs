@@ -75,7 +75,9 @@ fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
         },
     };
     if !makes_sense(&rule) {
-        return Err(CliError::Usage(format!("nobody can {operation} a {resource}")));
+        return Err(CliError::Usage(format!(
+            "{operation} is not a valid operation on a {resource}"
+        )));
     }
     let subject = Subject { principal: &principal, host };
     let place = if *resource == ResourceType::Cluster {

@@ -79,7 +79,7 @@ pub(super) async fn reassign(
     }
     if astray > 0 {
         let what = format!(
-            "{astray} partitions are not where they were to move: somebody has stopped or changed that"
+            "{astray} partitions did not reach their target: the reassignment was cancelled or changed"
         );
         return Err(CliError::Unfinished(what));
     }

@@ -20,7 +20,7 @@ pub(super) fn start(args: &ConsumeArgs, now_ms: i64) -> Result<Seek, CliError> {
         (None, Start::Earliest) => Ok(Seek::Earliest),
         (None, Start::Latest) => Ok(Seek::Latest),
         (None, Start::Offset(_) | Start::Last(_)) => Err(CliError::Usage(
-            "a group goes on where it stands: with --group, --offset is earliest or latest, for partitions that it has \
+            "a group resumes from its committed offsets: with --group, --offset is earliest or latest, for partitions that it has \
              not read yet. 'corelog group reset' sets it elsewhere"
                 .to_owned(),
         )),

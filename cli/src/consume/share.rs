@@ -42,7 +42,7 @@ async fn begin_at(admin: &Admin, group: &str, start: Start) -> Result<(), CliErr
         Start::Latest => "latest",
         Start::Offset(_) | Start::Last(_) => {
             return Err(CliError::Usage(
-                "a group goes on where it stands: with --share, --offset is earliest or latest, for partitions that it \
+                "a group resumes from its current offsets: with --share, --offset is earliest or latest, for partitions that it \
                  has not read yet. 'corelog group reset' sets it elsewhere"
                     .to_owned(),
             ));

@@ -95,7 +95,7 @@ pub(super) fn read(
     }
     if good.is_none() {
         let path = path_of(shard_dir, number, "a");
-        report.find(&path, None, "no copy of the checkpoint holds: the shard cannot open");
+        report.find(&path, None, "no copy of the checkpoint is valid: the shard cannot open");
     }
     Ok(good)
 }
@@ -118,10 +118,10 @@ pub(super) fn parse(
         return Err(wrong(0, "shorter than a checkpoint's header"));
     };
     if !header.starts_with(b"CORELOGC") || u32_at(header, 8) != 1 {
-        return Err(wrong(0, "this is no checkpoint of a known version"));
+        return Err(wrong(0, "this is not a checkpoint of a known version"));
     }
     if u32_at(header, CRC_AT) != crc_without(header, CRC_AT) {
-        return Err(wrong(0, "the header's checksum does not hold"));
+        return Err(wrong(0, "the header's checksum does not match"));
     }
     if header[16..32] != uuid || u64_at(header, 32) != number {
         return Err(wrong(16, "it belongs to another journal or carries another number"));
@@ -131,7 +131,7 @@ pub(super) fn parse(
         .split_at_checked(size)
         .ok_or_else(|| wrong(40, "the body is cut off"))?;
     if u32_at(header, 48) != crc32c::crc32c(body) {
-        return Err(wrong(HEADER_BYTES as u64, "the body's checksum does not hold"));
+        return Err(wrong(HEADER_BYTES as u64, "the body's checksum does not match"));
     }
     if padding.iter().any(|&byte| byte != 0) {
         return Err(wrong((HEADER_BYTES + size) as u64, "the padding is not zero"));
@@ -144,7 +144,7 @@ pub(super) fn parse(
         partitions.push(parsed.ok_or_else(|| wrong(position, "a partition record is malformed"))?);
     }
     if partitions.len() as u64 != u64::from(u32_at(header, 52)) {
-        return Err(wrong(52, "the number of partitions is another one"));
+        return Err(wrong(52, "the number of partitions does not match"));
     }
     let next_log = u32_at(header, 56);
     if partitions.iter().any(|partition| partition.log >= next_log) {

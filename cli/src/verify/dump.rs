@@ -31,7 +31,7 @@ pub(crate) enum Detail {
 pub(crate) fn dump(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let other =
-        || io::Error::new(io::ErrorKind::InvalidInput, "this is no file of a data directory");
+        || io::Error::new(io::ErrorKind::InvalidInput, "this is not a file of a data directory");
     if name == "manifest" {
         manifest(&std::fs::read(path)?, out)
     } else if name == "superblock" {

@@ -111,10 +111,10 @@ pub(super) fn parse(
     (topic, partition, base): ([u8; 16], i32, i64),
 ) -> Result<Page, String> {
     if !page.starts_with(b"CLIX") {
-        return Err("this is no index page".to_owned());
+        return Err("this is not an index page".to_owned());
     }
     if u32_at(page, CRC_AT) != crc_without(page, CRC_AT) {
-        return Err("the page's checksum does not hold".to_owned());
+        return Err("the page's checksum does not match".to_owned());
     }
     let mut fields = Fields(&page[4..]);
     let (version, count) = (fields.u16(), fields.u16());
@@ -203,6 +203,6 @@ impl Check<'_, '_> {
         let read = read.map_err(|error| self.directory.unreadable(self.subject.path, error))?;
         let Some(read) = read else { return Ok(Some("its bytes are nowhere".to_owned())) };
         let holds = crc32c::crc32c(read) == entry.crc;
-        Ok((!holds).then(|| "the region's checksum does not hold".to_owned()))
+        Ok((!holds).then(|| "the region's checksum does not match".to_owned()))
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
         )));
     }
     if u32_at(&bytes, CRC_AT) != crc_without(&bytes, CRC_AT) {
-        report.find(path, 0, "the checksum does not hold");
+        report.find(path, 0, "the checksum does not match");
     }
     let shards = u32_at(&bytes, 36);
     if shards == 0 || shards > SHARDS_MAX {
@@ -68,7 +68,7 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
     let length = usize::from(fields.u16().unwrap_or(0));
     let cluster_id = fields.take(length).unwrap_or_default();
     if length > CLUSTER_ID_BYTES_MAX || std::str::from_utf8(cluster_id).is_err() {
-        report.find(path, 40, "the cluster id is too long or no text");
+        report.find(path, 40, "the cluster id is too long or not UTF-8");
     }
     let journal_set = fields.u32().unwrap_or(0);
     if version < VERSION_WITH_LEVEL && (journal_set > 0) != (version == VERSION_WITH_SETS) {

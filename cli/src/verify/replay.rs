@@ -251,7 +251,7 @@ impl Replica {
             && extent.write_start.is_multiple_of(4096)
             && extent.end.is_multiple_of(4096);
         if !possible {
-            let what = format!("group {}: an extent that cannot be", group.sequence);
+            let what = format!("group {}: an invalid extent", group.sequence);
             report.find_offsets((&group.file, group.at), (extent.first, extent.next), what);
             return;
         }

@@ -294,7 +294,7 @@ impl Walk<'_> {
         report.counts.bytes += header.bytes;
         report.counts.records += u64::try_from(header.count).unwrap_or(0);
         if crc != header.crc {
-            let what = "the batch's checksum does not hold";
+            let what = "the batch's checksum does not match";
             report.find_offsets(here, (header.base, after.max(header.base)), what);
         }
         if header.last_delta < 0

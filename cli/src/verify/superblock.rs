@@ -61,7 +61,7 @@ pub(super) fn read(
         report.find(path, (COPIES * BLOCK) as u64, "bytes follow the last copy");
     }
     if newest.is_none() {
-        report.find(path, None, "no copy of the superblock holds: the shard cannot open");
+        report.find(path, None, "no copy of the superblock is valid: the shard cannot open");
     }
     Ok(newest)
 }
@@ -69,10 +69,10 @@ pub(super) fn read(
 /// Reads one copy.
 pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
     if !block.starts_with(b"CORELOGS") {
-        return Err("this is no superblock".to_owned());
+        return Err("this is not a superblock".to_owned());
     }
     if u32_at(block, CRC_AT) != crc_without(block, CRC_AT) {
-        return Err("the checksum does not hold".to_owned());
+        return Err("the checksum does not match".to_owned());
     }
     if u32_at(block, 8) != 2 {
         return Err(format!("version {} is unknown", u32_at(block, 8)));

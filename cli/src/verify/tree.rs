@@ -70,7 +70,7 @@ pub(super) fn find_unexplained(
             if directory.root.join(&inside).is_dir() {
                 open.push(inside);
             } else if !explained.paths.contains(&inside) {
-                report.find(&inside, None, "nothing explains this file");
+                report.find(&inside, None, "unknown file");
             }
         }
     }

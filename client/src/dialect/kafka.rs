@@ -222,7 +222,7 @@ impl Shared {
         header.encode_frame(&mut frame, request).map_err(|error| {
             // Nothing was sent: the connection is as good as before.
             let api = Q::API.name();
-            tracing::debug!(api, %error, "a request cannot be said in the agreed version");
+            tracing::debug!(api, %error, "a request cannot be encoded in the agreed version");
             ChannelError::Unsupported { address: self.channel.address().to_owned(), api }
         })?;
         self.channel.submit(admission, expect, |correlation| {

@@ -93,7 +93,7 @@ async fn choose<C: Carrier>(carrier: &C) -> Result<(), ChannelError> {
     let body: SaslHandshakeResponse<'_> = read(carrier, &reply, version)?;
     match body.error_code {
         ErrorCode::None => Ok(()),
-        ErrorCode::IllegalSaslState => Err(refused(carrier, "nobody can log in at this address")),
+        ErrorCode::IllegalSaslState => Err(refused(carrier, "SASL is not enabled at this address")),
         code => {
             let offered = body.mechanisms.join(", ");
             Err(refused(carrier, &format!("{code}; it offers {offered}")))

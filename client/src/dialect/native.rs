@@ -249,7 +249,7 @@ impl Carrier for Speaker {
         let version = Q::API.version(newest).unwrap_or_else(|| Q::API.newest());
         let mut body = Vec::new();
         request.encode(&mut body, version).map_err(|error| {
-            tracing::debug!(api = Q::API.name(), %error, "a request cannot be said");
+            tracing::debug!(api = Q::API.name(), %error, "a request cannot be encoded");
             let address = self.channel().address().to_owned();
             ChannelError::Unsupported { address, api: Q::API.name() }
         })?;

@@ -45,7 +45,7 @@ impl<'a> Refusal<'a> {
         let table = frame.table::<generated::Error<'a>>(Kind::Error, true)?;
         let code = ErrorCode::new(table.code()).unwrap_or(ErrorCode::UnknownServerError);
         if code == ErrorCode::None {
-            return Err(frame.wrong("an error that is none"));
+            return Err(frame.wrong("an error frame without an error code"));
         }
         Ok(Some(Self { code, message: table.message().unwrap_or_default() }))
     }

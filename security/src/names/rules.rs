@@ -87,7 +87,7 @@ impl Rules {
             left = match rest.strip_prefix(',') {
                 Some(rest) => rest.trim_start(),
                 None if rest.is_empty() => rest,
-                None => return Err(wrong("something follows it that is no comma")),
+                None => return Err(wrong("something follows it that is not a comma")),
             };
         }
         Ok(if rules.is_empty() { Self::default() } else { Self(rules) })

@@ -303,7 +303,7 @@ impl Receiver {
             }
             idle += 1;
             if idle > IDLE_RECORDS_MAX {
-                return Err(broken("TLS records that say nothing"));
+                return Err(broken("too many empty TLS records"));
             }
             let said = opened.payload.to_vec();
             self.buffer.advance(HEAD_BYTES + sealed);
@@ -335,7 +335,7 @@ impl Receiver {
             }
             (ContentType::Handshake, [NEW_SESSION_TICKET, ..]) if is_tls13 => Ok(()),
             // Among them a wish to negotiate anew, which TLS 1.3 has done away with.
-            _ => Err(broken("a TLS message that has no place here")),
+            _ => Err(broken("unexpected TLS message")),
         }
     }
 }

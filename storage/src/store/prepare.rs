@@ -196,7 +196,7 @@ impl Inner {
         let options = OpenOptions { create, write: true, synchronous: false };
         match self.disk.open(&path, options).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !create && !log.is_going() => {
-                tracing::error!(path = %path.display(), "a file is gone and is made anew");
+                tracing::error!(path = %path.display(), "a file is missing and is recreated");
                 self.disk.create_dir_all(self.paths.partition(log.partition())).await?;
                 let options = OpenOptions { create: true, ..options };
                 Ok((self.disk.open(&path, options).await?, true))

@@ -127,7 +127,7 @@ async fn make_set(
 
 fn ids(shards: u32) -> Result<impl Iterator<Item = ShardId>, OpenError> {
     let shards = u16::try_from(shards).ok().filter(|shards| *shards > 0);
-    let shards = shards.ok_or(OpenError::Config("so many shards cannot be"))?;
+    let shards = shards.ok_or(OpenError::Config("invalid number of shards"))?;
     Ok((0..shards).map(ShardId))
 }
 

@@ -106,7 +106,7 @@ impl Tail {
             return Ok(News::Nothing);
         }
         let snapshot = reading.reader.newest().filter(|it| it.version.get() == version);
-        let snapshot = snapshot.ok_or("a snapshot that is not whole")?;
+        let snapshot = snapshot.ok_or("an incomplete snapshot")?;
         self.image = Image::restore(snapshot.version, &snapshot.records)
             .map_err(|error| error.to_string())?;
         Ok(News::Replaced)

@@ -151,7 +151,7 @@ pub(crate) fn read_pending(
     match read {
         Ok(Some(read)) => Some(read),
         Ok(None) => {
-            tracing::error!(?key, "a transaction has written a record that is no offset");
+            tracing::error!(?key, "a transaction has written a record that is not an offset");
             None
         }
         Err(error) => {

@@ -175,7 +175,7 @@ impl ShareGroup {
         if !joins && beat.epoch != member.epoch && beat.epoch != member.previous_epoch {
             return Err(Refusal {
                 code: ErrorCode::FencedMemberEpoch,
-                message: "The share group member has another epoch than the one it told.",
+                message: "The share group member epoch does not match.",
             });
         }
         // Who has not heard of its epoch has not heard of its partitions, either.

@@ -30,7 +30,7 @@ pub(crate) async fn init(
     at_home(shard, id, move |there, home: Rc<Home>| async move {
         if home.machine.look(&name, |_| ()).is_none() {
             if there.transactions.len() >= home.machine.settings.ids_max {
-                tracing::warn!(id = name, "this broker has as many transactional ids as it may");
+                tracing::warn!(id = name, "transactional id limit reached on this broker");
                 return Err(ErrorCode::PolicyViolation);
             }
             home.know(&name);

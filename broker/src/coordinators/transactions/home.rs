@@ -303,7 +303,7 @@ impl Home {
         let now = Now::of(shard);
         let ticked = self.with(shard, id, |it, out| it.tick(now, fresh, out));
         if ticked.transpose()?.unwrap_or(false) {
-            tracing::info!(%id, "a transaction took too long and is aborted");
+            tracing::info!(%id, "aborting a transaction that timed out");
             shard.metrics.add(Count::TransactionsTimedOut, 1);
         }
         Ok(())
@@ -371,10 +371,7 @@ impl Home {
             }
         }
         if !old.is_empty() {
-            tracing::info!(
-                ids = old.len(),
-                "transactional ids that were not used for long are forgotten"
-            );
+            tracing::info!(ids = old.len(), "removed expired transactional ids");
         }
         for id in old {
             let mut records = Records::default();

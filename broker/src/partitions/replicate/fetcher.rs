@@ -84,7 +84,7 @@ impl Shard {
         fetcher.forgotten.borrow_mut().remove(&id);
         fetcher.copies.borrow_mut().insert(id, Rc::clone(&copy));
         if anew {
-            tracing::warn!(partition = %id, %leader, "the log lost records: it is copied anew");
+            tracing::warn!(partition = %id, %leader, "the log lost records: it is copied again");
             copy.begin_anew(self, &fetcher);
         } else {
             fetcher.name_at(&copy, Nanos::ZERO);

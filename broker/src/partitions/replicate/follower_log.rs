@@ -167,7 +167,7 @@ impl FollowerLog {
                 }
                 Err(error) => {
                     if !matches!(error, AppendError::Full | AppendError::Busy) {
-                        tracing::warn!(partition = %self.id, %error, "a copied batch is not taken");
+                        tracing::warn!(partition = %self.id, %error, "a replicated batch was rejected");
                     }
                     if self.phase.get() == Phase::Flowing {
                         fetcher.name_later(shard, self);
@@ -175,7 +175,7 @@ impl FollowerLog {
                 }
             },
             Next::Truncate(to) if !self.log.knows_transactions_at(to) => {
-                tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; it is copied anew");
+                tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; it is copied again");
                 self.begin_anew(shard, fetcher);
             }
             Next::Truncate(to) => {
@@ -185,7 +185,7 @@ impl FollowerLog {
             }
             Next::BeginAt(start) => {
                 let end = self.log.log_end_offset();
-                tracing::info!(partition = %self.id, %epoch, %end, %start, "the log begins anew where its leader's starts");
+                tracing::info!(partition = %self.id, %epoch, %end, %start, "restarting the log at the leader's log start offset");
                 // No batches come with this answer, but what the leader knows of producers.
                 self.cut(shard, fetcher, Next::BeginAt(start), batches);
             }
@@ -301,7 +301,7 @@ impl FollowerLog {
                 Ok(()) => fetcher.name_at(&copy, there.world.now()),
                 Err(error) => {
                     if error != StoreError::NotFound {
-                        tracing::error!(partition = %copy.id, %error, "a log cannot be cut back");
+                        tracing::error!(partition = %copy.id, %error, "failed to truncate a log");
                     }
                     fetcher.name_later(&there, &copy);
                 }

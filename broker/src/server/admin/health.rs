@@ -97,10 +97,10 @@ async fn fenced(shard: &Rc<Shard>) -> Vec<String> {
 fn absent(image: &Image, ours: BrokerId, is_cut_off: bool) -> Vec<String> {
     let mut found = Vec::new();
     if is_cut_off {
-        found.push("nobody in the cluster hears this broker".to_owned());
+        found.push("this broker cannot reach the cluster".to_owned());
     }
     if image.broker(ours).is_none_or(|broker| broker.state != BrokerState::Serving) {
-        found.push("the controller does not count on this broker".to_owned());
+        found.push("the controller does not consider this broker active".to_owned());
     }
     // A replica that a reassignment brings may take hours, and nobody counts on it yet.
     let is_behind = |it: &&Partition| {
@@ -167,10 +167,10 @@ mod tests {
         assert_eq!(absent(image(Serving, &[2], &[]), false), "1 replicas here are not in sync");
         assert_eq!(absent(image(Serving, &[2], &[1]), false), "", "a reassignment brings it");
         for state in [Fenced, Leaving] {
-            assert!(absent(image(state, &[1, 2], &[]), false).contains("does not count on"));
+            assert!(absent(image(state, &[1, 2], &[]), false).contains("does not consider"));
         }
-        assert!(absent(image(Serving, &[1, 2], &[]), true).contains("nobody in the cluster"));
-        assert!(absent(Image::new(), false).contains("does not count on"));
+        assert!(absent(image(Serving, &[1, 2], &[]), true).contains("cannot reach the cluster"));
+        assert!(absent(Image::new(), false).contains("does not consider"));
     }
 
     #[test]

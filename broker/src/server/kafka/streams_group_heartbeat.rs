@@ -148,7 +148,7 @@ fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(
     let tags = tags.map(|tag| TAG_BYTES + tag.key.len() + tag.value.len());
     let host = body.user_endpoint.iter().map(|endpoint| endpoint.host.len());
     if texts.chain(tags).chain(host).sum::<usize>() > MEMBER_BYTES_MAX {
-        return bad("The member tells too much of itself.");
+        return bad("The member metadata is too large.");
     }
     Ok(())
 }

@@ -59,7 +59,8 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             let body: WriteTxnMarkersRequest<'_> = decode(body, version)?;
             // Without an epoch for each transaction, a marker that its sender has given up and sent again would end the next one.
             if quiet > STILL_AWAITED && body.markers.iter().any(|it| it.transaction_version < 2) {
-                let message = "this marker may have been held up; send it again if it still counts";
+                let message =
+                    "this marker may have been delayed; send it again if it still applies";
                 return Err(Fault::refused(ErrorCode::RequestTimedOut, message));
             }
             encode(&write_txn_markers::respond(shard, &body).await, version)?
@@ -127,7 +128,7 @@ fn prove(request: &Request<'_>, call: Call) -> Result<Answer, Fault> {
             });
             if !is_proven {
                 connection.client.leave();
-                tracing::warn!(peer = %connection.peer, "somebody says to be a broker, and is not");
+                tracing::warn!(peer = %connection.peer, "inter-broker authentication failed");
                 let message = "this is not the cluster's key";
                 return Err(Fault::refused(ErrorCode::ClusterAuthorizationFailed, message));
             }

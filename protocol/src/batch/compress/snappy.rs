@@ -72,7 +72,7 @@ fn block(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), D
         return Err(DecompressError::TooLarge { limit_bytes });
     }
     if claimed > input.len().saturating_mul(RATIO_MAX) {
-        return Err(DecompressError::Corrupt("snappy block that claims the impossible"));
+        return Err(DecompressError::Corrupt("snappy block with an invalid length"));
     }
     let at = output.len();
     grow(output, claimed, limit_bytes);

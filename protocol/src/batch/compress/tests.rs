@@ -142,7 +142,7 @@ fn snappy_claims_are_not_believed() {
     let cases: [(&[u8], DecompressError); 4] = [
         (
             &[0x80, 0x80, 0x80, 0x20, 0],
-            DecompressError::Corrupt("snappy block that claims the impossible"),
+            DecompressError::Corrupt("snappy block with an invalid length"),
         ),
         (&[0x80, 0x80, 0x80, 0x80, 0x04, 0], DecompressError::TooLarge { limit_bytes: 64 << 20 }),
         (&[0xff, 0xff, 0xff, 0xff, 0x0f, 0], DecompressError::TooLarge { limit_bytes: 64 << 20 }),

@@ -72,9 +72,9 @@ keys! {
     "segment.index.bytes": Int = "10485760", AtLeast(4), Dynamic, Always below ["log.index.size.max.bytes" * 1]
         => ignored "the index of a segment has the size it needs";
     "segment.jitter.ms": Long = "0", AtLeast(0), Dynamic, Always below ["log.roll.jitter.ms" * 1, "log.roll.jitter.hours" * 3_600_000]
-        => "The most by which a segment's age limit is shortened at random, so that not all begin anew at once, in milliseconds.";
+        => "The most by which a segment's age limit is shortened at random, so that not all start over at once, in milliseconds.";
     "segment.ms": Long = "604800000", AtLeast(1), Dynamic, Always below ["log.roll.ms" * 1, "log.roll.hours" * 3_600_000]
         => "The age at which a new segment begins even if the old one is not full, in milliseconds.";
     "unclean.leader.election.enable": Boolean = "false", Any, Dynamic, Always below ["unclean.leader.election.enable" * 1]
-        => "Whether a replica that is not in sync may lead when nobody else can, losing records.";
+        => "Whether a replica that is not in sync may lead when no other replica can, losing records.";
 }

@@ -352,6 +352,6 @@ fn check_epoch(member: &Member, beat: &Beat) -> Result<(), Refusal> {
     }
     Err(Refusal {
         code: ErrorCode::FencedMemberEpoch,
-        message: "The member has another epoch than the one it told. It must abandon all its tasks and rejoin.",
+        message: "The member epoch does not match. It must abandon all its tasks and rejoin.",
     })
 }

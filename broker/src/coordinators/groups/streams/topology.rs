@@ -292,7 +292,7 @@ impl<'a> Counts<'a> {
         if written.all(|name| self.own.contains_key(name)) {
             return Ok(());
         }
-        Err(uneven("The subtopologies read in a circle.".to_owned()))
+        Err(uneven("The subtopologies form a cycle.".to_owned()))
     }
 
     /// Topics that are joined must have the same number of partitions; those that are made here get it.
