@@ -148,9 +148,6 @@ impl Node {
         });
         node.note_formats();
         node.keep_links();
-        if node.state.borrow().members.voters == [node.consensus.borrow().disk()] {
-            node.consensus.borrow_mut().campaign();
-        }
         let writer = Rc::clone(&node);
         world.spawn(TaskClass::Serve, async move {
             let Ok(_pass) = writer.gate.enter() else { return };
@@ -159,7 +156,12 @@ impl Node {
             drop(data_dir);
         });
         world.spawn(TaskClass::Serve, Rc::clone(&node).run_clock(store));
+        // First what is committed: Raft holds no election while a change of members waits to be applied.
         node.turn();
+        if node.state.borrow().members.voters == [node.consensus.borrow().disk()] {
+            node.consensus.borrow_mut().campaign();
+            node.turn();
+        }
         Ok(node)
     }
 
