@@ -152,6 +152,17 @@ impl DataDir {
         Ok(Self { manifest, dir: dir.to_owned(), _lock: lock })
     }
 
+    /// Removes the journals that [`DataDir::set_shards`] has replaced, if there are any. That takes a device half a second for a
+    /// gigabyte, and stores may be open meanwhile.
+    ///
+    /// # Errors
+    /// The device failed; the next start tries again.
+    pub async fn remove_old_journals(world: &World, dir: &Path) -> Result<(), OpenError> {
+        let (disk, manifest) = (world.disk(), Manifest::read(world, dir).await?);
+        let names = disk.list(dir).await.map_err(io_error("list", dir))?;
+        remove_other_sets(&disk, dir, &names, manifest.journal_set).await
+    }
+
     /// Moves partition directories that no journal knows, and other strangers among them, to
     /// `.stray` and `.lost` (R14, R15). Nothing is deleted. Returns how many were moved.
     ///

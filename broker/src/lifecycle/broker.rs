@@ -153,7 +153,8 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
     };
     // A directory with more journals than this machine has CPUs is read with them all open.
     let open_files = runtime::raise_open_files() / 2;
-    let io = ShardsConfig { io: config.io, ..ShardsConfig::default() };
+    let pool_bytes = config.memory_bytes as usize;
+    let io = ShardsConfig { io: config.io, pool_bytes, ..ShardsConfig::default() };
     let taken = block_on_with(&io, |world| async move {
         let listeners = listeners::prepare(&world, &config).await?;
         let taken = directory::take(&world, &config, cluster).await;
@@ -164,7 +165,7 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
         shards: config.shards,
         pin: config.shards > 1,
         name: "corelog".into(),
-        pool_bytes: config.memory_bytes as usize / config.shards,
+        pool_bytes: pool_bytes / config.shards,
         ..io
     };
     let found = (&directory.manifest, loss);
@@ -419,6 +420,7 @@ async fn start_broker(shard: &Rc<Shard>, common: &Common) -> Result<(), String> 
     // Leaderships come with it, so clients must find the ports open.
     link.serve(shard).await;
     (common.on_ready)(&Serving { io: shard.world.io(), ..common.serving.clone() });
+    directory::tidy(&shard.world, &shard.config);
     Ok(())
 }
 

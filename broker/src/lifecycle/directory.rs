@@ -3,7 +3,7 @@
 use std::io;
 
 use protocol::TopicPartition;
-use runtime::{FileSystem, ShardId, World};
+use runtime::{FileSystem, ShardId, TaskClass, World};
 use storage::{DataDir, Identity, OpenError, Resharded, StoreConfig};
 
 use crate::cluster::apply;
@@ -68,6 +68,16 @@ async fn change_shards(
     reports.iter().for_each(|report| loss.add(report, []));
     loss.doubtful.extend(doubtful);
     Ok(loss)
+}
+
+/// Begins to remove what a change of the number of shards has left behind.
+pub(super) fn tidy(world: &World, config: &BrokerConfig) {
+    let (here, dir) = (world.clone(), config.dir.clone());
+    world.spawn(TaskClass::Background, async move {
+        if let Err(error) = DataDir::remove_old_journals(&here, &dir).await {
+            tracing::warn!(%error, "old journals cannot be removed");
+        }
+    });
 }
 
 /// Refuses file systems that cannot keep what was synced.

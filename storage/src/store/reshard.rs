@@ -45,8 +45,8 @@ impl DataDir {
     /// Gives the directory `shards` journals, each log the one that `place` names. For the time before
     /// any store is open; `config` is that of the new shards, whichever of them it names.
     ///
-    /// It takes as long as a start does. If it fails or is cut short, the directory is as it was, and
-    /// opens with any number of shards.
+    /// It reads the journals and writes what no segment has of them. If it fails or is cut short, the directory is as it was, and
+    /// opens with any number of shards. The journals before stay until [`DataDir::remove_old_journals`] or the next start.
     ///
     /// # Errors
     /// A journal cannot be recovered, or the disk failed or is full.
@@ -99,14 +99,8 @@ impl DataDir {
         });
         let made = make_set(world, &new, journals).await;
         made.map_err(|error| OpenError::Io { what: "make journals in", path: new, error })?;
-        let disk = world.disk();
-        next.write(&disk, &self.dir).await?;
-        let outdated = self.dir.join(set_name(self.manifest.journal_set));
+        next.write(&world.disk(), &self.dir).await?;
         self.manifest = next;
-        if let Err(error) = disk.remove_dir_all(&outdated).await {
-            // The next start tries again.
-            tracing::warn!(%error, path = %outdated.display(), "old journals cannot be removed");
-        }
         let took_ms = world.now().since(started).as_millis() as u64;
         Ok(Resharded { reports, doubtful, logs, took_ms })
     }

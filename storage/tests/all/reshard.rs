@@ -33,6 +33,7 @@ async fn open_all(
     let mut changed = None;
     if dir.manifest.shards != shards {
         changed = Some(dir.set_shards(world, config, shards, |id| home(id, shards)).await?);
+        DataDir::remove_old_journals(world, &config.dir).await?;
     }
     let mut stores = Vec::new();
     for shard in (0..shards as u16).map(ShardId) {

@@ -98,6 +98,7 @@ fn a_change_of_the_number_of_shards_is_healthy_wherever_it_is_cut_short() {
                 let mut dir = open(&world, 2).await;
                 let place = |id: TopicPartition| id.index.get().unsigned_abs() % 3;
                 dir.set_shards(&world, &config(0), 3, place).await.unwrap();
+                DataDir::remove_old_journals(&world, &config(0).dir).await.unwrap();
                 true
             };
             or(change, async move {

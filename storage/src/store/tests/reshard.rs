@@ -12,7 +12,9 @@ async fn data_dir(world: &World) -> Result<DataDir, OpenError> {
 /// The last shard gets everything.
 async fn change(world: &World, shards: u32) -> Result<crate::Resharded, OpenError> {
     let mut dir = data_dir(world).await?;
-    dir.set_shards(world, &config(), shards, |_| shards - 1).await
+    let changed = dir.set_shards(world, &config(), shards, |_| shards - 1).await?;
+    DataDir::remove_old_journals(world, &config().dir).await?;
+    Ok(changed)
 }
 
 async fn open_last(world: &World, shards: u16) -> (Store, RecoveryReport) {

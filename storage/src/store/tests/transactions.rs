@@ -217,3 +217,26 @@ fn compaction_takes_aborted_records_and_then_markers_and_waits_for_what_is_open(
     })
     .unwrap();
 }
+
+#[test]
+fn beyond_the_limit_a_producer_in_a_transaction_is_forgotten_last() {
+    let sim = Sim::new(1);
+    sim.run(async |world| {
+        let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+        drop(DataDir::open(&world, Path::new("/data"), &identity, 1).await.unwrap());
+        let limited = StoreConfig { producers_max: 20, ..config() };
+        let (store, _) = Store::open(world, limited).await.unwrap();
+        let log = create(&store, 0).await;
+        write(&log, 0, 0, "k", 10).unwrap();
+        for id in 1..=20 {
+            write(&log, id, 0, "k", 10).unwrap();
+            end(&log, id, true);
+        }
+        let known: Vec<i64> = log.producers().iter().map(|it| it.id).collect();
+        assert_eq!(known, std::iter::once(0).chain(4..=20).collect::<Vec<i64>>());
+        let before = log.log_end_offset();
+        write(&log, 0, 0, "k", 10).unwrap();
+        assert_eq!(log.log_end_offset(), before, "its retry is not written again");
+    })
+    .unwrap();
+}
