@@ -282,6 +282,39 @@ fn records_rest_and_wait_for_their_time() {
 }
 
 #[test]
+fn a_record_that_waits_for_long_stops_no_others() {
+    if is_foreign() {
+        return;
+    }
+    let tomorrow = (now_ms() + 86_400_000).to_string();
+    for setting in [
+        ("share.ordering", "key"),
+        ("share.redelivery.delay.ms", "60000"),
+        ("share.deliver.at.header", "due"),
+    ] {
+        let (server, mut client) = begin(&[setting, ("share.partition.max.record.locks", "100")]);
+        write(&mut client, &keyed(&["slow"], ("due", &tomorrow)));
+        let mut one = Member::join(&server, "one");
+        assert_eq!(one.fetch(1).is_empty(), setting.0 == "share.deliver.at.header");
+        if setting.0 == "share.redelivery.delay.ms" {
+            assert_eq!(one.acknowledge(&[(0, 0, RELEASE)]), ErrorCode::None);
+        }
+        let keys: Vec<String> = (0..50).map(|key| key.to_string()).collect();
+        let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+        for first in (1..1_000).step_by(50) {
+            write(&mut client, &keyed(&keys, ("", "")));
+            assert_eq!(one.fetch(100), [(first, first + 49, 1)], "{setting:?}");
+            assert_eq!(one.acknowledge(&[(first, first + 49, ACCEPT)]), ErrorCode::None);
+        }
+        assert_eq!(offsets::progress(&mut client), Ok((0, 1)), "{setting:?}");
+        if setting.0 == "share.redelivery.delay.ms" {
+            set(&mut client, &[(setting.0, "0")]);
+            assert_eq!(one.wait_for_some(100), [(0, 0, 2)]);
+        }
+    }
+}
+
+#[test]
 fn large_letters_keep_their_values_wherever_that_is_possible() {
     if is_foreign() {
         return;

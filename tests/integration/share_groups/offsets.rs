@@ -181,5 +181,8 @@ fn offsets_are_set_and_deleted_though_a_session_is_left() {
     assert_eq!(forget(&mut client), ErrorCode::None);
     let _two = read_from("two", 0);
     assert_eq!(go_on_from(&mut client, 2), ErrorCode::None);
-    read_from("three", 2);
+    let _three = read_from("three", 2);
+    assert_eq!(forget(&mut client), ErrorCode::None);
+    assert_eq!(go_on_from(&mut client, 4), ErrorCode::None);
+    read_from("four", 4);
 }

@@ -29,7 +29,7 @@ pub(crate) async fn turn(
     shard: &Rc<Shard>,
     who: &Who,
     epoch: i32,
-    changes: Changes,
+    changes: Option<Changes>,
 ) -> Result<Turn, ErrorCode> {
     let (home, who) = (home_of(shard, &who.member), who.clone());
     let turn = shard.on(home, move |there: Rc<Shard>| {

@@ -162,7 +162,11 @@ async fn copy(shard: &Rc<Shard>, share: &Rc<SharePartition>, dead: Dead) {
             None if shard.is_stopping() => {}
             None if wanted.copies => {
                 let letters: Vec<_> = (offset..=last).map(|offset| (offset, None)).collect();
-                post.send(&letters, Form::WithoutValue).await;
+                if !post.send(&letters, Form::WithoutValue).await {
+                    for alone in letters.chunks(1) {
+                        post.send(alone, Form::WithoutValue).await;
+                    }
+                }
             }
             None => post.send_all((offset..=last).map(|offset| (offset, None))).await,
         }
@@ -262,7 +266,7 @@ impl Post<'_> {
         }
     }
 
-    /// False if they are too large, and there is a smaller form.
+    /// False if they are too large, and can be sent one by one or in a smaller form.
     async fn send(&self, letters: &[Letter<'_>], form: Form) -> bool {
         let Self { shard, share, queue, .. } = *self;
         let sent = match self.batch(letters, form) {
@@ -273,7 +277,7 @@ impl Post<'_> {
         let (offset, count) = (letters[0].0, letters.len() as u64);
         match sent {
             Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
-                if form != Form::WithoutValue =>
+                if form != Form::WithoutValue || count > 1 =>
             {
                 return false;
             }

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{ErrorCode, TopicPartition};
@@ -30,6 +31,8 @@ use crate::shard::{LocalFuture, Shard};
 const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
 /// How often one partition is looked at again where there was nothing but gaps.
 const ROUNDS_MAX: usize = 100;
+/// The pause after that.
+const AFTER_ROUNDS: Duration = Duration::from_millis(1);
 
 /// Who wants how much.
 #[derive(Debug, Clone)]
@@ -248,14 +251,17 @@ async fn take_here(
         let share = shard.shares.find(shard, &key);
         Some(share.map(|share| (share.enter(shard, member), share)))
     };
-    let found: Vec<_> = partitions.iter().map(find).collect();
-    let mut parts = Vec::with_capacity(found.len());
-    for (id, mut share) in partitions.iter().zip(found) {
-        if let Some(Ok((true, checked))) = &share
+    let mut found: Vec<_> = partitions.iter().map(find).collect();
+    for (id, share) in partitions.iter().zip(&mut found) {
+        if let Some(Ok((true, checked))) = share
             && checked.until_written().await.is_err()
         {
-            share = find(id);
+            let is_still_there = checked.readers.borrow().has(&demand.who.member);
+            *share = if is_still_there { find(id) } else { None };
         }
+    }
+    let mut parts = Vec::with_capacity(found.len());
+    for share in found {
         let part = match share {
             None => Part::left(),
             Some(Ok((_, share))) => {
@@ -277,6 +283,9 @@ async fn take(
 ) -> Result<Part, ErrorCode> {
     share.until_served().await?;
     let settings = share.settings(shard);
+    if share.obeyed.replace(Rc::clone(&settings)) != settings {
+        share.with(shard, Window::end_rests)?;
+    }
     let (partition, committed) = (&share.partition, settings.committed);
     let ask = Ask {
         member: Arc::clone(&demand.who.member),
@@ -290,9 +299,9 @@ async fn take(
         }
         let log = &partition.log;
         let bounds = (log.log_start_offset().get(), log.log_end_offset().get());
-        let (next, openings, known) = share.with(shard, |window| {
+        let (next, openings) = share.with(shard, |window| {
             window.fit(bounds.0, bounds.1);
-            (window.next(&settings.rules), window.openings(), window.end())
+            (window.next(&settings.rules), window.openings())
         })?;
         let end =
             if committed { partition.last_stable_offset() } else { partition.high_watermark() };
@@ -311,9 +320,9 @@ async fn take(
                 return Ok(Part::nothing(Seen { end: None, again_at: Some(until), ..seen }));
             }
         }
-        // Records that have waited for others of their key lie scattered among those that are known.
-        let known = if settings.looks_into_records() { (known - from).max(0) } else { 0 };
-        let records = usize::try_from(left.records + known).unwrap_or(usize::MAX);
+        let reach = |it: &Window| it.reach(from, left.records, &settings.rules);
+        let reach = if settings.looks_into_records() { share.look(reach) } else { None };
+        let records = usize::try_from(reach.unwrap_or(left.records)).unwrap_or(usize::MAX);
         let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
         let bytes = bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(left.bytes);
         let mut found = partition.visible(committed).read(shard, from, bytes, true).await;
@@ -357,6 +366,8 @@ async fn take(
             share.with(shard, |it| it.acquire(now.at, &ask, (from, batches), rules))?
         };
         if acquired.is_empty() {
+            // Should this be the last round, there may be records right behind.
+            seen.again_at = Some(now.at + AFTER_ROUNDS);
             continue;
         }
         share.readers.borrow_mut().served(&ask.member);

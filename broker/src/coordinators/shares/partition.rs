@@ -50,6 +50,8 @@ pub(crate) struct SharePartition {
     changed: Notify,
     /// How large records were of late, so that no more is read than is wanted.
     pub(crate) record_bytes: Cell<usize>,
+    /// The settings by which records were last handed out.
+    pub(super) obeyed: RefCell<Rc<GroupSettings>>,
 }
 
 /// What a member is told whose partition is not served any more.
@@ -67,6 +69,7 @@ impl SharePartition {
     /// Begins to read the state of a partition.
     pub(crate) fn open(shard: &Rc<Shard>, key: Key, partition: Rc<Partition>) -> Rc<Self> {
         let share = Rc::new(Self {
+            obeyed: RefCell::new(shard.shares.settings_of(shard, &key.group)),
             key,
             partition,
             phase: RefCell::new(Phase::Loading),

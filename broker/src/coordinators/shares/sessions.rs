@@ -53,7 +53,7 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// A request arrives.
+    /// A request arrives; without `changes` it only acknowledges.
     ///
     /// # Errors
     /// There is no such session, the request does not follow on the one before, or there are `most` sessions already.
@@ -61,7 +61,7 @@ impl Sessions {
         &mut self,
         who: &Who,
         epoch: i32,
-        changes: Changes,
+        changes: Option<Changes>,
         most: usize,
     ) -> Result<Turn, ErrorCode> {
         let mut left = Vec::new();
@@ -92,11 +92,15 @@ impl Sessions {
             }
             session.next_epoch = epoch.checked_add(1).unwrap_or(1);
         }
+        // Were the order turned by these too, a member that fetches and acknowledges in turn would skip every second partition.
+        let Some(changes) = changes else { return Ok(Turn { left, ..Turn::default() }) };
         let forgotten = BTreeSet::from_iter(changes.forgotten);
         session.partitions.retain(|id| !forgotten.contains(id));
-        let mut known: BTreeSet<_> = session.partitions.iter().copied().collect();
-        session.touched.extend(&changes.added);
-        session.partitions.extend(changes.added.into_iter().filter(|id| known.insert(*id)));
+        if !changes.added.is_empty() {
+            let mut known: BTreeSet<_> = session.partitions.iter().copied().collect();
+            session.touched.extend(&changes.added);
+            session.partitions.extend(changes.added.into_iter().filter(|id| known.insert(*id)));
+        }
         let partitions = session.partitions.clone();
         if !partitions.is_empty() {
             session.partitions.rotate_left(1);
@@ -135,9 +139,9 @@ mod tests {
         TopicPartition { topic: TopicId::new([1; 16]), index }
     }
 
-    fn changes(added: &[i32], forgotten: &[i32]) -> Changes {
+    fn changes(added: &[i32], forgotten: &[i32]) -> Option<Changes> {
         let all = |list: &[i32]| list.iter().copied().map(at).collect();
-        Changes { added: all(added), forgotten: all(forgotten) }
+        Some(Changes { added: all(added), forgotten: all(forgotten) })
     }
 
     #[test]
@@ -159,6 +163,8 @@ mod tests {
         // Another one is first each time.
         assert_eq!(turn("a", 1, changes(&[2], &[])), Ok((vec![1, 0, 2], vec![])));
         assert_eq!(turn("a", 2, changes(&[1], &[0])), Ok((vec![2, 1], vec![])));
+        assert_eq!(turn("a", 3, None), Ok((vec![], vec![])));
+        assert_eq!(turn("a", 4, changes(&[], &[])), Ok((vec![1, 2], vec![])));
         assert_eq!(turn("b", 0, changes(&[], &[])), Ok((vec![], vec![])));
         assert_eq!(turn("c", 0, changes(&[], &[])), Err(ErrorCode::ShareSessionLimitReached));
         // Where it may have records: also in what it reads no more.

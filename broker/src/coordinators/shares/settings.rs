@@ -55,10 +55,6 @@ impl Settings {
 /// The level of the feature from which on there are dead letters.
 const DEAD_LETTERS: i16 = 2;
 
-/// How much wider the window is where keys are kept in order: records that wait for others of their key hold its start back
-/// while most of those behind them are finished.
-const WIDER_IN_ORDER: i64 = 2;
-
 /// Where a group begins that has never read a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reset {
@@ -110,20 +106,23 @@ impl GroupSettings {
         });
         let locks = number("share.partition.max.record.locks");
         let in_key_order = text("share.ordering").eq_ignore_ascii_case("key");
+        let rest = millis("share.redelivery.delay.ms");
+        let not_before_header = Some(text("share.deliver.at.header")).filter(|it| !it.is_empty());
+        let records_wait = in_key_order || !rest.is_zero() || not_before_header.is_some();
         Self {
             rules: Rules {
                 lock: millis("share.record.lock.duration.ms"),
                 deliveries_max: u16::try_from(number("share.delivery.count.limit")).unwrap_or(5),
-                width_max: if in_key_order { locks * WIDER_IN_ORDER } else { locks },
+                width_max: (!records_wait).then_some(locks),
                 open_max: locks,
                 renews: text("share.renew.acknowledge.enable").eq_ignore_ascii_case("true"),
                 buries: dead_letters.is_some(),
-                rest: millis("share.redelivery.delay.ms"),
+                rest,
                 rest_max: millis("share.redelivery.delay.max.ms"),
             },
             dead_letters,
             in_key_order,
-            not_before_header: Some(text("share.deliver.at.header")).filter(|it| !it.is_empty()),
+            not_before_header,
             reset: match protocol::metadata::config::offset_reset_back_ms(&reset) {
                 Some(back_ms) => Reset::ByDuration(back_ms),
                 None if reset.eq_ignore_ascii_case("earliest") => Reset::Earliest,

@@ -216,6 +216,11 @@ impl Home {
             }
             let state = states.entry(key.clone()).or_default();
             if leader_epoch < 0 {
+                if state.created_ms == 0 {
+                    // A leader may still have an epoch of a state that was deleted. Each of those took a record of this log.
+                    let records = self.partition.log.log_end_offset().get();
+                    state.epoch = i32::try_from(records % (1 << 30)).unwrap_or(0);
+                }
                 state.epoch += 1;
             } else if leader_epoch < state.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);

@@ -36,8 +36,9 @@ pub(crate) struct Rules {
     pub(crate) lock: Duration,
     /// How often a record is handed out at most.
     pub(crate) deliveries_max: u16,
-    /// How many offsets may lie between the first record that is not finished and the end.
-    pub(crate) width_max: i64,
+    /// How many offsets may lie between the first record that is not finished and the end, as in Kafka. Any number where records
+    /// are meant to wait: one of them would stop all others.
+    pub(crate) width_max: Option<i64>,
     /// How many records may be unfinished.
     pub(crate) open_max: i64,
     /// Whether locks may be renewed.
@@ -236,11 +237,6 @@ impl Window {
         self.openings
     }
 
-    /// Nobody has seen what lies behind it.
-    pub(crate) const fn end(&self) -> i64 {
-        self.end
-    }
-
     /// When [`Self::tick`] may have something to do.
     pub(crate) const fn wake_at(&self) -> Nanos {
         self.wake_at
@@ -309,6 +305,27 @@ impl Window {
         (free < wanted.min(self.acquired() / GATHER_PART)).then_some(until)
     }
 
+    /// How many offsets are worth reading at `from`, for so many records. Those that have waited lie scattered among the known ones.
+    pub(crate) fn reach(&self, from: i64, wanted: i64, rules: &Rules) -> i64 {
+        let near = from + 2 * rules.open_max;
+        if self.end <= near {
+            return (self.end - from).max(0) + wanted;
+        }
+        self.free(from, near).last().map_or(1, |(_, last)| last - from + 1)
+    }
+
+    /// The group's settings have changed: records that rest are looked at again.
+    pub(crate) fn end_rests(&mut self) {
+        self.wake(Nanos::MAX);
+    }
+
+    fn wake(&mut self, now: Nanos) {
+        let is_rested = |span: &Span| matches!(span.state, State::Resting(until) if until <= now);
+        let rested = self.places(is_rested);
+        self.spans.edit(&rested, |_, span| span.state = State::Available);
+        self.openings += u64::from(!rested.is_empty());
+    }
+
     /// What may be handed out between two offsets.
     pub(crate) fn free(&self, first: i64, last: i64) -> Vec<Place> {
         let spans = self.spans.from(first).iter().take_while(|span| span.first <= last);
@@ -332,9 +349,11 @@ impl Window {
         if self.spans.len() >= SPANS_MAX {
             return 0;
         }
+        let room = rules.open_max - self.spans.open();
+        let Some(width_max) = rules.width_max else { return room };
         let oldest = self.spans.iter().find(|span| span.state.is_open());
         let oldest = oldest.map_or(self.end, |span| span.first);
-        (rules.width_max - (self.end - oldest)).min(rules.open_max - self.spans.open())
+        room.min(width_max - (self.end - oldest))
     }
 
     /// The log now begins and ends there: what it has lost is nobody's any more.
@@ -363,10 +382,7 @@ impl Window {
         let is_over =
             |span: &Span| matches!(&span.state, State::Acquired(_, until) if *until <= now);
         let given_back = self.give_back(now, is_over, rules);
-        let is_rested = |span: &Span| matches!(span.state, State::Resting(until) if until <= now);
-        let rested = self.places(is_rested);
-        self.spans.edit(&rested, |_, span| span.state = State::Available);
-        self.openings += u64::from(!rested.is_empty());
+        self.wake(now);
         let ends = self.spans.iter().filter_map(|span| match &span.state {
             State::Acquired(_, until) | State::Resting(until) => Some(*until),
             State::Available
@@ -443,6 +459,7 @@ impl Window {
     /// Something must be written, and somebody may get more than before.
     fn changed(&mut self) {
         self.advance();
+        self.spans.join_finished();
         self.changes += 1;
         self.openings += 1;
     }

@@ -82,7 +82,7 @@ async fn serve(
     }
     let asked = asked(&shard.view.image(), rights, body);
     check_renewals(&asked.acks, body.is_renew_ack)?;
-    let turn = shares::turn(shard, &who, epoch, Changes::default()).await?;
+    let turn = shares::turn(shard, &who, epoch, None).await?;
     let places: Vec<TopicPartition> = asked.acks.iter().map(|acks| acks.partition).collect();
     let outcomes = shares::acknowledge(shard, &who, asked.acks).await;
     if epoch == LAST {

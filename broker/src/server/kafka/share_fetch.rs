@@ -87,7 +87,7 @@ async fn serve(
     share_acknowledge::check_renewals(&asked.acks, body.is_renew_ack)?;
     let wait = Duration::from_millis(u64::try_from(body.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let deadline = shard.world.now() + wait;
-    let turn = shares::turn(shard, &who, epoch, asked.changes).await;
+    let turn = shares::turn(shard, &who, epoch, Some(asked.changes)).await;
     if turn == Err(ErrorCode::ShareSessionLimitReached) {
         // Or clients that find no room would ask without a pause.
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;

@@ -76,7 +76,7 @@ fn in_key_order() -> GroupSettings {
     let rules = Rules {
         lock: Duration::from_secs(30),
         deliveries_max: 5,
-        width_max: 100,
+        width_max: Some(100),
         open_max: 100,
         renews: true,
         buries: false,

@@ -32,7 +32,9 @@ struct Line {
 pub(super) struct Keys {
     /// By their offsets; the first one is not finished.
     records: VecDeque<Known>,
-    /// By key. Strangers choose these, but no more than a window is wide.
+    /// How many of them are not finished.
+    open: usize,
+    /// By key. Clients choose these, but no more than a window has unfinished records.
     lines: Map<u64, Line>,
 }
 
@@ -57,6 +59,7 @@ impl Keys {
 
     /// Puts a record in its place among those of its key.
     fn line_up(&mut self, key: u64, offset: i64) {
+        self.open += 1;
         let line = self.lines.entry(key).or_insert(Line { first: offset, last: offset });
         let Line { first, last } = *line;
         line.first = first.min(offset);
@@ -95,12 +98,12 @@ impl Keys {
 
     /// Where a record stands, or would.
     fn place(&self, offset: i64) -> Result<usize, usize> {
-        let Some(front) = self.records.front() else { return Err(0) };
-        if self.records.back().is_some_and(|back| back.offset < offset) {
+        let Some(back) = self.records.back() else { return Err(0) };
+        let Ok(behind) = usize::try_from(back.offset - offset) else {
             return Err(self.records.len());
-        }
-        // Most often there is one at each offset.
-        let guess = usize::try_from(offset - front.offset).unwrap_or(0);
+        };
+        // Towards the end there is most often one at each offset.
+        let guess = (self.records.len() - 1).saturating_sub(behind);
         match self.records.get(guess) {
             Some(known) if known.offset == offset => Ok(guess),
             _ => self.records.binary_search_by_key(&offset, |known| known.offset),
@@ -122,6 +125,7 @@ impl Keys {
             return None;
         }
         let Known { key, next, .. } = *known;
+        self.open -= 1;
         let Line { first, last } = *self.lines.get(&key)?;
         let line = match next {
             _ if first != offset => {
@@ -138,6 +142,15 @@ impl Keys {
         while self.records.front().is_some_and(|front| front.is_finished) {
             self.records.pop_front();
         }
+        // One that waits for long keeps no more than a few times what is needed.
+        if self.records.len() > 4 * self.open {
+            self.records.retain(|known| !known.is_finished);
+        }
         line.map(|line| line.first)
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
     }
 }

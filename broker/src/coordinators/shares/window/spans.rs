@@ -1,7 +1,7 @@
 //! What has become of records, in spans: those that lie one after the other and are in the same state. A request changes many
 //! of them at once, in one pass.
 
-use super::State;
+use super::{SPANS_MAX, State};
 
 /// Records that lie one after the other.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,12 @@ pub(super) struct Spans {
     all: Vec<Span>,
     /// How many records somebody may still get, or has.
     open: i64,
+    /// How few spans there have been since finished ones were last joined.
+    fewest: usize,
 }
+
+/// Finished spans are joined whenever there are so many more spans than there were.
+const JOIN_EVERY: usize = 64;
 
 /// Adds a span behind the others.
 fn push(all: &mut Vec<Span>, span: Span) {
@@ -109,6 +114,22 @@ impl Spans {
     pub(super) fn pass_finished(&mut self) -> Option<i64> {
         let finished = self.all.iter().take_while(|span| span.state.is_finished()).count();
         self.all.drain(..finished).next_back().map(|span| span.last + 1)
+    }
+
+    /// Now and then forgets how neighbours were finished. Behind a record that waits, their spans would become ever more.
+    pub(super) fn join_finished(&mut self) {
+        self.fewest = self.fewest.min(self.all.len());
+        if self.all.len() < (self.fewest + JOIN_EVERY).min(SPANS_MAX) {
+            return;
+        }
+        self.all.dedup_by(|span, before| {
+            let are_finished = span.state.is_finished() && before.state.is_finished();
+            if are_finished {
+                (before.last, before.state) = (span.last, State::Archived);
+            }
+            are_finished
+        });
+        self.fewest = self.all.len();
     }
 
     /// Forgets what lies outside of two offsets, the second excluded.

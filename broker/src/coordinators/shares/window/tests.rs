@@ -14,7 +14,7 @@ fn rules() -> Rules {
     Rules {
         lock: Duration::from_secs(30),
         deliveries_max: 5,
-        width_max: 100,
+        width_max: Some(100),
         open_max: 100,
         renews: true,
         buries: false,
@@ -95,7 +95,7 @@ impl Stage {
         let (name, value) = word.split_once('=').expect("a rule");
         match name {
             "limit" => self.rules.deliveries_max = value.parse().expect("a number"),
-            "width" => self.rules.width_max = value.parse().expect("a number"),
+            "width" => self.rules.width_max = Some(value.parse().expect("a number")),
             "open" => self.rules.open_max = value.parse().expect("a number"),
             "buries" => self.rules.buries = value == "yes",
             "rest" => {
@@ -252,4 +252,24 @@ fn a_little_room_in_a_busy_window_gathers_for_a_moment() {
     assert_eq!(gathers(90, 10, 1_000, Duration::ZERO), None, "no more is wanted");
     assert_eq!(gathers(90, 50, 100, Duration::ZERO), None, "there is no more");
     assert_eq!(gathers(70, 50, 1_000, Duration::ZERO), None, "too much would lie idle");
+}
+
+#[test]
+fn what_is_finished_behind_a_record_that_waits_takes_no_room() {
+    let mut stage = Stage::new();
+    (stage.rules.width_max, stage.rules.rest) = (None, Duration::from_secs(60));
+    let run = |stage: &mut Stage, commands: &str| {
+        stage.out.clear();
+        stage.log.truncate(2);
+        commands.split("; ").for_each(|it| stage.run(&it.split(' ').collect::<Vec<_>>()));
+    };
+    run(&mut stage, "log 0=a 1=a; fetch m 9; ack m 0 release");
+    for (at, verdict) in (2..1_000).zip(["accept", "reject"].iter().cycle()) {
+        run(&mut stage, &format!("log {at}=b; fetch m 9; ack m {at} {verdict}"));
+        assert!(stage.out.contains(&format!("m gets {at}-{at} x1")), "{}", stage.out);
+        assert!(stage.window.keep().batches.len() < 70 && stage.window.keys.len() < 10);
+    }
+    run(&mut stage, "restart; fetch m 9; ack m 0 accept; fetch m 9; ack m 1 accept");
+    let got: Vec<_> = stage.out.lines().filter(|line| line.contains("gets")).collect();
+    assert_eq!((got, stage.window.start), (vec!["m gets 0-0 x2", "m gets 1-1 x1"], 1_000));
 }

@@ -51,8 +51,9 @@ impl Life {
         let mut dice = Dice(seed);
         let mut rules = rules();
         rules.deliveries_max = 2 + u16::try_from(dice.roll(5)).expect("small");
-        rules.width_max = 5 + dice.offset(60);
-        rules.open_max = 1 + dice.offset(rules.width_max);
+        let width = 5 + dice.offset(60);
+        rules.width_max = (dice.roll(2) == 0).then_some(width);
+        rules.open_max = 1 + dice.offset(width);
         rules.buries = dice.roll(2) == 0;
         let (mut log, mut next) = (Vec::new(), 0);
         let keys = dice.roll(2) * 12;
