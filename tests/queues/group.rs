@@ -108,7 +108,7 @@ impl Group {
                     fresh.insert(*place);
                     false
                 }
-                Word::Done(place) => fresh.contains(place),
+                Word::Done(place, _) => fresh.contains(place),
                 Word::Got { .. } | Word::GivenBack(_) => false,
             })
         })

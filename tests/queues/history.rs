@@ -7,7 +7,7 @@
 //! | Unexplained | a record came again, and was not given back, nor had its member been killed, nor the broker just then, nor its lock run out |
 //! | Miscounted | a record's delivery count is not one more than before, and no kill just then explains the difference |
 //! | Stranger | a record came that was never written |
-//! | OutOfOrder | in key order: a record came with, or after, a later one of its key |
+//! | OutOfOrder | in key order: a record came before the acknowledgement of an earlier one of its key was sent |
 //!
 //! Members and the test read the same clock: what two members say is heard in any order.
 
@@ -29,8 +29,8 @@ const LOCK: Micros = 30_000_000;
 pub(crate) enum Word {
     /// It got a record for the `count`th time. All of one poll have the same time.
     Got { place: Place, count: u32, at: Micros, key: String },
-    /// The broker has confirmed that a record is accepted or rejected.
-    Done(Place),
+    /// The broker has confirmed that a record is accepted or rejected; that was not sent before this time.
+    Done(Place, Micros),
     /// The broker has confirmed that a record is given back.
     GivenBack(Place),
 }
@@ -58,7 +58,7 @@ pub(crate) enum Anomaly {
 impl Word {
     /// The record that it is about.
     pub(crate) const fn place(&self) -> Place {
-        let (Self::Got { place, .. } | Self::Done(place) | Self::GivenBack(place)) = self;
+        let (Self::Got { place, .. } | Self::Done(place, _) | Self::GivenBack(place)) = self;
         *place
     }
 }
@@ -80,7 +80,7 @@ impl Anomaly {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Unconfirmed,
-    Done,
+    Done(Micros),
     GivenBack,
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn read(line: &str) -> Option<Word> {
             let (count, at) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
             Some(Word::Got { place, count, at, key: words.next()?.to_owned() })
         }
-        "K" | "X" => Some(Word::Done(place)),
+        "K" | "X" => Some(Word::Done(place, words.next()?.parse().ok()?)),
         "L" => Some(Word::GivenBack(place)),
         _ => None,
     }
@@ -154,7 +154,7 @@ impl<'a> History<'a> {
                     });
                     continue;
                 }
-                Word::Done(place) => (place, Outcome::Done),
+                Word::Done(place, sent) => (place, Outcome::Done(sent)),
                 Word::GivenBack(place) => (place, Outcome::GivenBack),
             };
             let mut all = records.entry(place).or_default().iter_mut();
@@ -202,7 +202,7 @@ impl<'a> History<'a> {
             let mut counts = 1..=1;
             if let Some(before) = before {
                 counts = match before.outcome {
-                    Outcome::Done => return Some(Anomaly::Resurrected(place)),
+                    Outcome::Done(_) => return Some(Anomaly::Resurrected(place)),
                     Outcome::GivenBack => before.count + 1..=before.count + 1,
                     // That a record was handed out is not written: a broker that is killed forgets it.
                     Outcome::Unconfirmed if self.was_cut_short(before) => {
@@ -224,7 +224,7 @@ impl<'a> History<'a> {
             before = Some(this);
         }
         let is_finished = before.is_some_and(|last| match last.outcome {
-            Outcome::Done => true,
+            Outcome::Done(_) => true,
             Outcome::GivenBack => false,
             // Its acknowledgement may have arrived. Those that members never accept show whether what the killed have is lost.
             Outcome::Unconfirmed => self.was_cut_short(last) && !is_given_back(place, last.count),
@@ -245,7 +245,8 @@ impl<'a> History<'a> {
             let both_again = began.at < first.at
                 && ended.at < last.at
                 && self.broker_was_killed(first.at.saturating_sub(NEAR), ended.at);
-            if ended.at >= first.at && !both_again {
+            let was_held = matches!(ended.outcome, Outcome::Done(sent) if first.at < sent);
+            if (ended.at >= first.at || was_held) && !both_again {
                 found.push(Anomaly::OutOfOrder(*place));
             }
         }
@@ -263,7 +264,7 @@ mod tests {
     use super::Anomaly::*;
     use super::*;
 
-    /// Steps are `MEMBER got OFFSET COUNT SECOND`, `MEMBER K|L OFFSET` and `MEMBER|broker killed SECOND`. Records 0 to 5 are done
+    /// Steps are `MEMBER got OFFSET COUNT SECOND`, `MEMBER K|L OFFSET [SECOND]` and `MEMBER|broker killed SECOND`. Records 0 to 5 are done
     /// before; 6 and 7 have the same key.
     fn check(story: &str, is_ordered: bool) -> Vec<Anomaly> {
         let done = (0..6).map(|at| format!("9 got {at} 1 {at}; 9 K {at}; ")).collect::<String>();
@@ -277,7 +278,7 @@ mod tests {
                     continue;
                 }
                 ["got", offset, count, second] => format!("R 0 {offset} {count} {second}000000 k"),
-                _ => format!("{} 0 {}", step[1], step[2]),
+                _ => format!("{} 0 {} {}000000", step[1], step[2], step.get(3).unwrap_or(&"0")),
             };
             words.push((member.unwrap(), read(&line).unwrap()));
         }
@@ -316,6 +317,7 @@ mod tests {
     fn records_of_a_key_come_one_after_the_other() {
         for story in [
             "0 got 7 1 50; 0 K 7; 0 got 6 1 51; 0 K 6",
+            "0 got 6 1 50; 1 got 7 1 51; 0 K 6 52; 1 K 7 53",
             "0 got 6 1 50; 0 got 7 1 50; 0 K 6; 0 K 7",
             "0 got 6 1 50; 0 L 6; 1 got 7 1 51; 1 K 7; 0 got 6 2 52; 0 K 6",
             "0 got 6 1 50; 1 got 7 1 51; 1 K 7; broker killed 52; 0 got 6 1 53; 0 K 6",

@@ -65,8 +65,9 @@ func runShare(bootstrap, group, topic string) {
 			} else if r.Offset%10 == 7 && r.DeliveryCount() == 1 {
 				status, word = kgo.AckRelease, "L"
 			}
+			sent := time.Now().UnixMicro()
 			r.Ack(status)
-			said = append(said, verdict{r.Partition, fmt.Sprintf("%s %d %d", word, r.Partition, r.Offset)})
+			said = append(said, verdict{r.Partition, fmt.Sprintf("%s %d %d %d", word, r.Partition, r.Offset, sent)})
 		})
 		if len(said) == 0 {
 			continue

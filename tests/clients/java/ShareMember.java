@@ -20,7 +20,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
  *
  * <p>It says on standard output what happens, a line each: "R partition offset count time key" for a record that it got, with
  * the microseconds since 1970 at which its poll ended, and once the
- * broker has confirmed what became of that, "K partition offset" if it was accepted, "L ..." if it was given back, "X ..." if it
+ * broker has confirmed what became of that, "K partition offset time" if it was accepted at that time, "L ..." if it was given back, "X ..." if it
  * was rejected; "E reason" for an error that it goes on after. Of records whose offsets end with 7 the first delivery is given
  * back, those that end with 99 are rejected. It leaves when standard input ends.
  */
@@ -80,13 +80,14 @@ public final class ShareMember {
         if (records.isEmpty()) {
             return;
         }
+        long sent = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
         Map<TopicIdPartition, Optional<KafkaException>> outcomes = consumer.commitSync();
         for (int at = 0; at < said.size(); at++) {
             int partition = partitions.get(at);
             boolean confirmed = outcomes.entrySet().stream()
                     .anyMatch(one -> one.getKey().partition() == partition && one.getValue().isEmpty());
             if (confirmed) {
-                say(said.get(at));
+                say(said.get(at) + " " + sent);
             }
         }
         outcomes.forEach((place, error) -> error.ifPresent(it -> say("E " + place + " " + it)));

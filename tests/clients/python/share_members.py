@@ -33,11 +33,12 @@ def work(consumer):
         said.append((partition, f"{word} {partition} {offset}"))
     if not said:
         return
+    sent = time.time_ns() // 1000
     outcomes = consumer.commit_sync(10.0)
     confirmed = {place.partition for place, error in outcomes.items() if error is None}
     for partition, line in said:
         if partition in confirmed:
-            say(line)
+            say(f"{line} {sent}")
     for place, error in outcomes.items():
         if error is not None:
             say(f"E {place} {error}")
