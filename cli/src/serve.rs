@@ -1,5 +1,6 @@
 //! What the commands that run a broker have in common: their flags, the file behind `--config`, the line that says `ready`.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -50,9 +51,18 @@ pub(crate) struct ServeArgs {
     /// Memory for caches, over all shards [default: a quarter of what this process may use, at most 1GiB].
     #[arg(long, value_name = "SIZE")]
     memory: Option<Size>,
+    /// Create this SCRAM user before any client can connect, unless it exists: the first user of a new cluster.
+    #[arg(long, value_name = "NAME=PASSWORD_FILE", value_parser = user_and_file)]
+    add_user: Vec<(String, PathBuf)>,
     /// Read settings from this TOML file; flags win over it, unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
+}
+
+fn user_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
+    let parts = text.split_once('=').filter(|(name, file)| !name.is_empty() && !file.is_empty());
+    let (name, file) = parts.ok_or("expected a name and a file, as in admin=admin.password")?;
+    Ok((name.to_owned(), file.into()))
 }
 
 impl ServeArgs {
@@ -126,10 +136,10 @@ pub(crate) fn merge(
         listener.meant(address, folder).map_err(|error| CliError::Usage(error.to_string()))
     });
     let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-    let users = file.users.into_iter();
-    let users = users.map(|(name, user)| {
-        password(&folder.join(user.password_file)).map(|password| (name, password))
-    });
+    let users = file.users.into_iter().map(|(name, user)| (name, folder.join(user.password_file)));
+    let users: BTreeMap<_, _> = users.chain(args.add_user.clone()).collect();
+    let users =
+        users.into_iter().map(|(name, file)| password(&file).map(|password| (name, password)));
     membership.members = file.members.map(|it| members::load(&it, folder)).transpose()?;
     Ok(BrokerConfig {
         broker_id,

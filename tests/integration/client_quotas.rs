@@ -123,7 +123,7 @@ fn a_quota_holds_over_all_connections_and_shards_together() {
         // Each connection may have one request more under way when the time is up.
         let more = f64::from(connections) * REQUEST_BYTES as f64 / (4.0 * RATE);
         assert!(
-            (0.85..1.1 + more).contains(&share),
+            (0.9..1.1 + more).contains(&share),
             "{connections} connections: {reached} a second"
         );
     }
@@ -299,4 +299,27 @@ fn partitions_that_are_made_by_the_native_protocol_count_too() {
         .unwrap();
     assert!(made.status.success(), "{made:?}");
     assert_eq!(client.create("more", 1, &[]), ErrorCode::ThrottlingQuotaExceeded);
+}
+
+#[test]
+fn topics_that_are_made_on_first_use_count_too() {
+    use protocol::kafka::metadata::MetadataRequestTopic;
+    if is_foreign() {
+        return;
+    }
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    let first_use = |client: &mut Client, name: &str| {
+        let topic = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
+        let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
+        let answer = client.ask(Api::Metadata, 12, &request);
+        answer.read::<MetadataResponse<'_>>().topics[0].error_code
+    };
+    // One partition takes 100 s to pay for.
+    let key = "controller_mutation_rate";
+    assert_eq!(alter(&mut client, "user", key, Some(0.01)), ErrorCode::None);
+    assert_eq!(first_use(&mut client, "one"), ErrorCode::None);
+    assert_eq!(first_use(&mut client, "two"), ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(alter(&mut client, "user", key, None), ErrorCode::None);
+    assert_eq!(first_use(&mut client, "two"), ErrorCode::None);
 }

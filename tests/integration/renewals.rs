@@ -100,7 +100,9 @@ fn s26_a_certificate_is_exchanged_under_load() {
         let exchanged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             assert_eq!(met(&client, port), "first");
             give("second");
+            let given = Instant::now();
             until(|| met(&client, port) == "second");
+            println!("the new certificate is served after {:?}", given.elapsed());
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
             for (wrong, hint) in [
                 ("garbage", "there is no certificate in pem in it"),

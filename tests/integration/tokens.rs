@@ -79,7 +79,10 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
     fixture.launch();
 
     let mut first = enter(port, &old.token("alice")).expect("a key that was there from the start");
-    assert!(enter(port, &new.token("alice")).is_none(), "nobody knows that key yet");
+    let early = new.token("alice");
+    assert!(enter(port, &early).is_none(), "nobody knows that key yet");
+    fixture.await_log("a login has failed");
+    assert!(!fixture.log().contains(&early), "the token is in the log");
     web.say(&keys(&[&old, &new]));
     until(|| enter(port, &new.token("alice")).is_some());
     assert!(enter(port, &old.token("alice")).is_some(), "both keys count");

@@ -1,4 +1,4 @@
-//! The first users of a cluster: `[users]` of the configuration file, made before anybody can connect.
+//! The first users of a cluster: `--add-user`, or `[users]` of the configuration file, made before anybody can connect.
 
 use std::rc::Rc;
 

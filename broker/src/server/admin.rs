@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use protocol::metadata::acl::Operation;
+use runtime::sync::Semaphore;
 use runtime::{Io, Listener, ShardId, Stream, TaskClass};
 use security::base64;
 use security::lobby::Lobby;
@@ -43,7 +44,10 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// Serves the admin port until the listener is closed.
 pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
     let lobby = Lobby::new(AT_ONCE_MAX);
+    // A page that is being made is finished even if the lobby has closed its connection.
+    let tasks = Semaphore::new(2 * AT_ONCE_MAX as u64);
     loop {
+        let permit = tasks.acquire(1).await;
         let stream = match listener.accept().await {
             Ok(stream) => stream,
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => return,
@@ -56,7 +60,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
         let closer = lobby.enter(&stream);
         let shard_here = Rc::clone(&shard);
         shard.world.spawn(TaskClass::Serve, async move {
-            let world = shard_here.world.clone();
+            let (world, _permit) = (shard_here.world.clone(), permit);
             let answered = async { answer(&shard_here, handshake::plain(stream), None).await };
             if world.timeout(PATIENCE, answered).await.is_err() {
                 closer.shutdown(Shutdown::Both);

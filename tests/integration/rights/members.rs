@@ -164,3 +164,26 @@ fn s25_on_a_listener_for_clients_nobody_is_a_broker_though_there_are_no_rules() 
     }
     fixture.finish();
 }
+
+#[test]
+fn a_topic_that_is_named_again_and_again_makes_no_huge_answer() {
+    use protocol::native::metadata;
+    use protocol::native::topics::TopicRef;
+    if is_foreign() {
+        return;
+    }
+    let fixture = Fixture::start("native-names");
+    assert_eq!(fixture.connect().create_topic("wide", 50, &[]).unwrap(), 0);
+    let ask = |times: usize| {
+        let names = vec![TopicRef::Name("wide"); times];
+        let request = metadata::Request::describe(&names);
+        let mut peer = Peer::connect(fixture.plan.native);
+        peer.ask(&[], |encoder| request.encode(2, encoder).map(<[u8]>::to_vec))
+    };
+    assert!(metadata::AnswerView::read(&Frame::parse(&ask(2)).unwrap()).is_ok());
+    let answer = ask(1_000);
+    let frame = Frame::parse(&answer).unwrap();
+    let told = Refusal::read(&frame).unwrap().unwrap();
+    assert_eq!((told.code, told.message), (ErrorCode::InvalidRequest, "name each topic once"));
+    fixture.finish();
+}

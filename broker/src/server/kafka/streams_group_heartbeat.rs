@@ -42,10 +42,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let body = StreamsGroupHeartbeatRequest::decode(&mut from, request.version)?;
     let beat = match may(request, rights, &body).and_then(|()| check(request, &body)) {
         Err(refusal) => Err(refusal),
-        Ok(()) if joins_hidden(request, rights, &body).await => {
-            Err(ErrorCode::TopicAuthorizationFailed.into())
-        }
-        Ok(()) => command(request, &body),
+        Ok(()) => may_join(request, rights, &body).await.and_then(|()| command(request, &body)),
     };
     let mut told = match beat {
         Err(refusal) => StreamsTold::refused(refusal),
@@ -78,18 +75,21 @@ fn may(
     may_be_member(request, rights, body.group_id, names.into_iter())
 }
 
-/// Whether a member with an outdated topology would get tasks of the group's, whose topics it may not know of.
-async fn joins_hidden(
+/// A member with an outdated topology gets tasks of the group's: it must be allowed to know of those topics, too.
+async fn may_join(
     request: &Request,
     rights: &Rights,
     body: &StreamsGroupHeartbeatRequest<'_>,
-) -> bool {
-    let Some(told) = body.topology.as_ref().filter(|_| rights.are_checked()) else { return false };
-    let Ok(group) = groups::describe_streams(&request.shard, body.group_id).await else {
-        return false;
+) -> Result<(), Refusal> {
+    let Some(told) = body.topology.as_ref().filter(|_| rights.are_checked()) else { return Ok(()) };
+    let group = match groups::describe_streams(&request.shard, body.group_id).await {
+        Err(ErrorCode::GroupIdNotFound) => return Ok(()),
+        described => described?,
     };
-    group.topology.as_ref().is_some_and(|known| told.epoch < known.told().epoch)
-        && may_be_member(request, rights, body.group_id, group.topics().into_iter()).is_err()
+    if group.topology.as_ref().is_some_and(|known| told.epoch < known.told().epoch) {
+        may_be_member(request, rights, body.group_id, group.topics().into_iter())?;
+    }
+    Ok(())
 }
 
 /// What can be seen to be wrong without the group, in the order in which Kafka looks.
