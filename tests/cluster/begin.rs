@@ -4,7 +4,7 @@
 
 use std::io;
 
-use tests::cluster::{Cluster, Member};
+use tests::cluster::Member;
 use tests::layout::Partition;
 
 use crate::attack::Attack;
@@ -16,10 +16,9 @@ pub(crate) const MARKS: [&str; 2] =
 
 pub(crate) fn become_a_cluster(attack: &mut Attack) -> io::Result<()> {
     attack.load.await_everywhere(WITHIN)?;
-    let Cluster { coordinators, .. } = &mut attack.cluster;
-    coordinators.iter_mut().try_for_each(Member::start)?;
-    let joining: Vec<String> = attack.cluster.coordinators.iter().map(Member::voter).collect();
-    for member in joining {
+    for at in 0..attack.cluster.coordinators.len() {
+        attack.cluster.coordinators[at].start()?;
+        let member = attack.cluster.coordinators[at].voter();
         say(attack.cluster.command(&["add-coordinator", &member])?.trim_end());
     }
     attack.cluster.brokers[1..].iter_mut().try_for_each(Member::start)?;

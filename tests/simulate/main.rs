@@ -305,3 +305,10 @@ async fn tell(sim: Sim, world: World) -> Sum {
         marks: attack.marks,
     }
 }
+
+/// The program is a release: only here do whole clusters meet the debug assertions.
+#[test]
+fn invariants_hold_in_some_schedules() {
+    let acknowledged: u64 = (1..=8).map(|seed| story(seed).acknowledged).sum();
+    assert!(acknowledged > 0);
+}
