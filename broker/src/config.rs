@@ -348,6 +348,8 @@ impl FileConfig {
     ///
     /// # Errors
     /// [`ConfigError::Syntax`] with line and key when the text is not TOML or a key is unknown.
+    // So it is compiled in `cli`, which is optimized less: 200 KB of code that runs once.
+    #[inline]
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         Ok(toml::from_str(text)?)
     }

@@ -129,11 +129,13 @@ macro_rules! message {
                     }
                     Ok(())
                 }
+                #[inline]
                 fn begins_with_throttle_time(version: Version) -> bool {
                     let carried = [$( (stringify!($field), RangeBounds::contains(&$versions, &version.number)) ),*];
                     let first: Option<&(&str, bool)> = carried.iter().find(|(_, is_carried)| *is_carried);
                     first.is_some_and(|(name, _)| *name == "throttle_time_ms")
                 }
+                #[inline]
                 fn min_bytes(version: Version) -> usize {
                     let mut bytes = usize::from(version.flexible);
                     $( if RangeBounds::contains(&$versions, &version.number) {
@@ -177,11 +179,14 @@ macro_rules! message {
                 }
             });
             // A structure that may be null has a byte before it: one, or -1 for null; within a tagged field, 0 for null.
+            // Few are, and what is inline is compiled only where it is used.
             $crate::message!(@wire [$life] [Option<$self>] {
+                #[inline]
                 fn decode(from: &mut Reader<$life>, version: Version) -> Result<Self, DecodeError> {
                     let present = i8::decode(from, version)? > 0;
                     present.then(|| Wire::decode(from, version)).transpose()
                 }
+                #[inline]
                 fn encode(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError> {
                     match self {
                         Some(message) => {
@@ -191,6 +196,7 @@ macro_rules! message {
                         None => (-1i8).encode(into, version),
                     }
                 }
+                #[inline]
                 fn encode_tagged(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError> {
                     if self.is_none() {
                         into.push(0);
@@ -198,6 +204,7 @@ macro_rules! message {
                     }
                     self.encode(into, version)
                 }
+                #[inline]
                 fn min_bytes(_version: Version) -> usize {
                     1
                 }

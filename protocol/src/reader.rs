@@ -278,13 +278,14 @@ impl<'a> Reader<'a> {
             self.rest = rest;
             return Ok(());
         }
-        self.tags_present(known)
+        self.tags_present(&mut { known })
     }
 
+    /// Not generic: there would be a copy for each of 400 structures.
     #[cold]
     fn tags_present(
         &mut self,
-        mut known: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
+        known: &mut dyn FnMut(u32, &mut Self) -> Result<bool, DecodeError>,
     ) -> Result<(), DecodeError> {
         let count = self.uvarint()?;
         if count > self.left.tags {

@@ -118,11 +118,13 @@ pub(crate) fn changed<'a>(
     what: &str,
     outcomes: impl Iterator<Item = (&'a str, ErrorCode)>,
 ) {
-    if shard.config.authorization.is_none() {
-        return;
+    if shard.config.authorization.is_some() {
+        log_change(shard, caller, what, tell(outcomes));
     }
+}
+
+fn log_change(shard: &Shard, caller: &Caller, what: &str, Told { done, failed }: Told) {
     let (principal, host) = (&caller.principal, caller.peer.ip());
-    let Told { done, failed } = tell(outcomes);
     let fields = |names: &str, dropped: u64| {
         let principal = principal.to_string();
         json!({ "principal": principal, "host": host, "api": what, "names": names, "dropped": dropped })

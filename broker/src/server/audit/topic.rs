@@ -87,10 +87,12 @@ impl Queue {
 
 /// Queues an event, if there is to be a topic. `fields` makes a JSON object.
 pub(super) fn note(shard: &Shard, event: &str, fields: impl FnOnce() -> Value) {
-    if !shard.config.authorization.as_ref().is_some_and(|it| it.audit_topic) {
-        return;
+    if shard.config.authorization.as_ref().is_some_and(|it| it.audit_topic) {
+        push(shard, event, fields());
     }
-    let mut all = fields();
+}
+
+fn push(shard: &Shard, event: &str, mut all: Value) {
     all["event"] = event.into();
     all["time_ms"] = shard.world.wall_ms().into();
     all["broker"] = shard.node.broker_id.get().into();
