@@ -327,6 +327,8 @@ pub struct FileConfig {
     pub memory: Option<String>,
     /// Journal size per shard, e.g. `512MiB`.
     pub journal: Option<String>,
+    /// Least time between two small writes of a shard's journal, in milliseconds. Default: 0.
+    pub journal_interval_ms: Option<u8>,
     /// How often everything on disk is read and verified, in hours; 0 is never. Default: 24.
     pub scrub_hours: Option<u32>,
     /// Broker-wide Kafka settings, by Kafka's names.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use broker::Serving;
 use broker::config::{
@@ -51,6 +52,9 @@ pub(crate) struct ServeArgs {
     /// Memory for caches, over all shards [default: a quarter of what this process may use, at most 1GiB].
     #[arg(long, value_name = "SIZE")]
     memory: Option<Size>,
+    /// Group commit: least time between small journal writes. Fewer IOPS and less CPU, but acknowledgements wait up to this long [default: 0].
+    #[arg(long, value_name = "MS", env = "CORELOG_JOURNAL_INTERVAL_MS")]
+    journal_interval_ms: Option<u8>,
     /// Create this SCRAM user before any client can connect, unless it exists: the first user of a new cluster.
     #[arg(long, value_name = "NAME=PASSWORD_FILE", value_parser = user_and_file)]
     add_user: Vec<(String, PathBuf)>,
@@ -141,6 +145,7 @@ pub(crate) fn merge(
     let users =
         users.into_iter().map(|(name, file)| password(&file).map(|password| (name, password)));
     membership.members = file.members.map(|it| members::load(&it, folder)).transpose()?;
+    let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
     Ok(BrokerConfig {
         broker_id,
         membership,
@@ -163,7 +168,10 @@ pub(crate) fn merge(
         kafka_settings,
         authorization,
         limits: share::buffers(file.limits, &allowance, shards),
-        tuning: Tuning::default(),
+        tuning: Tuning {
+            group_interval: Duration::from_millis(interval_ms.into()),
+            ..Tuning::default()
+        },
     })
 }
 

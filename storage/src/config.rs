@@ -55,6 +55,8 @@ pub struct Tuning {
     pub ring_file_bytes: u64,
     /// A group is closed when it has gathered this much.
     pub group_bytes: usize,
+    /// Small groups are written no more often than this; zero: as soon as there is anything.
+    pub group_interval: Duration,
     /// Groups in flight.
     pub groups_in_flight: usize,
     /// A log's share of a group from which it goes straight to its segment.
@@ -76,6 +78,7 @@ impl Default for Tuning {
         Self {
             ring_file_bytes: 8 << 20,
             group_bytes: 2 << 20,
+            group_interval: Duration::ZERO,
             groups_in_flight: 4,
             direct_bytes: 64 << 10,
             keep_bytes: KEEP_BYTES,

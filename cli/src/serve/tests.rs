@@ -31,7 +31,7 @@ fn the_defaults_are_the_documented_ones() {
 #[test]
 fn flags_win_over_the_file_and_the_file_over_the_defaults() {
     let text = "dir = '/file'\nio = 'uring'\nshards = 3\nmemory = '1GiB'\nkafka = '127.0.0.1:1'\n\
-                [defaults]\n'log.retention.hours' = 72\n";
+                journal-interval-ms = 2\n[defaults]\n'log.retention.hours' = 72\n";
     let file = FileConfig::parse(text).unwrap();
     let flags = args("corelog --dir /flag --io epoll --memory 2GiB --advertise host:77");
     let config = merged(&flags, file).unwrap();
@@ -39,6 +39,7 @@ fn flags_win_over_the_file_and_the_file_over_the_defaults() {
     assert_eq!((config.shards, config.memory_bytes), (3, 2 << 30));
     assert_eq!(config.io, Some(Io::Epoll));
     assert_eq!(config.kafka.port(), 1);
+    assert_eq!(config.tuning.group_interval.as_millis(), 2);
     assert_eq!(config.advertise, Some(("host".to_owned(), 77)));
     assert_eq!(config.kafka_settings["log.retention.hours"], "72");
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use protocol::batch::{BatchHeader, HEADER_BYTES};
 use runtime::sync::{OneReceiver, oneshot};
-use runtime::{Chunk, File, TaskClass};
+use runtime::{Chunk, File, Nanos, TaskClass};
 
 use crate::bytes::Encode;
 use crate::checksum::{JOIN_FROM_BYTES, without_end};
+use crate::config::Tuning;
 use crate::journal::entry::{Carriage, EXTENT_FIXED, Run, put_bytes_front, put_header};
 use crate::journal::group::{GroupHeader, TableRow, group_blocks};
 use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, round_down};
@@ -70,8 +71,13 @@ impl Built {
     }
 }
 
+/// A group is small below one in so many parts of a full one: 256 KiB, what cloud volumes count as one operation.
+const SMALL_PART: usize = 8;
+
 /// Runs until the store stops.
 pub(crate) async fn run(inner: Rc<Inner>) {
+    let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
+    let mut due = Nanos::ZERO;
     loop {
         let woken = inner.wake_writer.notified();
         if inner.ends() {
@@ -81,6 +87,15 @@ pub(crate) async fn run(inner: Rc<Inner>) {
         if busy || inner.gathers.borrow().front().is_none() {
             woken.await;
             continue;
+        }
+        if !group_interval.is_zero() {
+            let now = inner.world.now();
+            let may_grow = |it: &Gather| !it.closed && it.bytes < group_bytes / SMALL_PART;
+            if now < due && inner.gathers.borrow().front().is_some_and(may_grow) {
+                let _either_way = inner.world.timeout(due.since(now), woken).await;
+                continue;
+            }
+            due = now + group_interval;
         }
         prepare_large(&inner).await;
         let Some(gather) = inner.gathers.borrow_mut().take() else { continue };

@@ -41,10 +41,12 @@ impl Random {
 /// Files of a few blocks, so that rings lap, segments roll and chunks fill all the time.
 pub fn tiny(random: &mut Random) -> StoreConfig {
     let mut config = StoreConfig::new("/data", ShardId(0));
+    let groups_in_flight = 1 + random.below(4) as usize;
     config.tuning = Tuning {
         ring_file_bytes: 32 << 10,
         group_bytes: 4 << 10,
-        groups_in_flight: 1 + random.below(4) as usize,
+        group_interval: Duration::from_millis((groups_in_flight == 3).into()),
+        groups_in_flight,
         direct_bytes: 8 << 10,
         keep_bytes: 12 << 10,
         chunk_bytes: 4096 << random.below(3),

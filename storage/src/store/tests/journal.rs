@@ -1,5 +1,7 @@
 //! Damage in the journal: groups, superblock and ring files.
 
+use std::time::Duration;
+
 use super::*;
 use crate::journal::superblock::RingState;
 use crate::manifest::Manifest;
@@ -355,7 +357,7 @@ fn a_short_write_is_written_again() {
         append(&store, &log, 30_000).await;
         let short = DiskFaults { only: ".log".into(), write_short: 1.0, ..DiskFaults::instant() };
         faults.set_faults(short);
-        let flushed = world.timeout(std::time::Duration::from_millis(200), store.flush()).await;
+        let flushed = world.timeout(Duration::from_millis(200), store.flush()).await;
         assert!(flushed.is_err(), "nothing was flushed");
         faults.set_faults(DiskFaults::instant());
         store.flush().await.unwrap();
@@ -363,4 +365,25 @@ fn a_short_write_is_written_again() {
         assert!(store.fenced().is_none());
     })
     .unwrap();
+}
+
+#[test]
+fn only_small_groups_that_follow_another_wait_for_the_interval() {
+    let interval = Duration::from_secs(1);
+    Sim::new(1)
+        .run(async |world| {
+            let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
+            drop(DataDir::open(&world, Path::new("/data"), &identity, 1).await.unwrap());
+            let mut paced = config();
+            paced.tuning.group_interval = interval;
+            let (store, _) = Store::open(world.clone(), paced).await.unwrap();
+            let log = create(&store, 0).await;
+            world.sleep(5 * interval).await;
+            for (bytes, intervals) in [(10, 0.0), (10, 1.0), (8_000, 0.0), (10, 1.0)] {
+                let began = world.now();
+                append(&store, &log, bytes).await;
+                assert_eq!(world.now().since(began).div_duration_f64(interval).round(), intervals);
+            }
+        })
+        .unwrap();
 }
