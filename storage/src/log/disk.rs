@@ -186,6 +186,10 @@ impl Log {
             block,
         };
         if let Some(damaged) = first_damaged(&regions, &choice, first) {
+            // Another read has found it meanwhile, and where the loss begins.
+            if let Some(lost) = self.with_state(|state| state.quarantined_at(from)) {
+                return Err(ReadError::Lost(from..lost.end));
+            }
             let entry = choice.entries[damaged];
             // Of a region with a loss in it that is known, what lies before may be in memory yet.
             let known = self.with_state(|state| state.lost_before(from)).unwrap_or(base);
