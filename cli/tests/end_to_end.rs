@@ -370,6 +370,13 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
             dev.run(native, &[&arguments, more].concat(), "")
         };
         let committed = |topic: &str| read(topic, &["read_committed"]);
+        // As in Kafka a transaction's end is answered once it is decided: its markers follow.
+        let at_least = |count: &str, topic: &str| {
+            let arguments =
+                ["consume", topic, "-q", "--count", count, "--isolation-level", "read_committed"];
+            dev.run(native, &arguments, "");
+            committed(topic)
+        };
         let writer = |topic: &str| {
             let mut command = corelog();
             command.args(["produce", topic, "--transactional-id", "writer"]);
@@ -391,7 +398,7 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         let json = "{\"value\":\"d\"}\n{\"value\":\"e\"}\n{\"value\":\"f\"}\nno JSON\n";
         let (written, said) = write(whole, &["--format=json", "--transaction-records=2"], json);
         assert!(!written && said.contains("the first 2 records are committed"), "{said}");
-        assert_eq!(committed(whole), "a\nb\nc\nd\ne\n", "not the third of the second input");
+        assert_eq!(at_least("5", whole), "a\nb\nc\nd\ne\n", "not the third of the second input");
 
         // One that is still written, as a reader of everything sees, and another one in the same name.
         let mut first = writer(contended);
@@ -411,7 +418,7 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "it was fenced");
         assert!(said.contains("another producer uses the same transactional id"), "{said}");
-        assert_eq!(committed(contended), "second\n");
+        assert_eq!(at_least("1", contended), "second\n");
         assert!(read(contended, &["read_uncommitted"]).starts_with("first\n"));
         if !native {
             assert_eq!(read(contended, &["read_committed", "--group", "g"]), "second\n");
@@ -432,7 +439,7 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains("interrupted"), "{said}");
         dev.run(native, &["produce", stopped], "after it\n");
-        assert_eq!(committed(stopped), "after it\n");
+        assert_eq!(at_least("1", stopped), "after it\n");
     }
     let load = ["bench", "produce", "--transaction-records", "10", "--duration", "1s"];
     let row = dev.run(false, &[&load[..], &["--warm-up", "0s", "--json", "-"]].concat(), "");

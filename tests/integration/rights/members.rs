@@ -21,6 +21,7 @@ use tests::seeded::Seeded;
 
 use super::TOPIC;
 use crate::fixture::{Fixture, is_foreign};
+use crate::retention::until;
 use crate::wire::{Client, batch};
 
 /// A peer of the native listener that says what it likes.
@@ -99,7 +100,7 @@ fn s25_brokers_know_each_other_and_nobody_else_is_one() {
     let answer = clients[0].ask(Api::CreateTopics, 7, &request);
     assert_eq!(answer.read::<CreateTopicsResponse<'_>>().topics[0].error_code, ErrorCode::None);
     for index in 0..2 {
-        let written = clients.iter_mut().any(|client| {
+        let write = |client: &mut Client| {
             let records = batch(&[0]);
             let data = PartitionProduceData { index, records: Some(&records) };
             let topic = TopicProduceData {
@@ -116,8 +117,9 @@ fn s25_brokers_know_each_other_and_nobody_else_is_one() {
             let answer = client.ask(Api::Produce, 12, &request);
             let responses = answer.read::<ProduceResponse<'_>>().responses;
             responses[0].partition_responses[0].error_code == ErrorCode::None
-        });
-        assert!(written, "partition {index} is not copied");
+        };
+        // The other broker hears of the topic a moment later.
+        until("a partition is copied", || clients.iter_mut().any(write));
     }
 
     // Whoever says to be a broker is asked to prove it, whatever his rights are.
