@@ -68,7 +68,7 @@ Queues:
   corelog consume jobs --share workers --count 1  one job
   corelog consume jobs --share workers --count 1 --reject
                                                   one that nobody can do: to the dead letters
-  corelog group describe workers                  what is left, and what members have in hand")]
+  corelog group describe workers                  what is left, and what members have in flight")]
 pub(crate) struct ConsumeArgs {
     /// The topic.
     topic: String,

@@ -1,4 +1,4 @@
-//! `corelog group`: list, describe, reset, delete.
+//! `corelog group`: list, describe, alter, reset, delete.
 
 mod share;
 
@@ -6,14 +6,17 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::{Args, Subcommand};
-use client::{Admin, Cluster, GroupKind, GroupOffset, GroupView, OffsetQuery};
+use client::{
+    Admin, ClientError, Cluster, ConfigEntry, ConfigSource, GroupKind, GroupOffset, GroupView,
+    OffsetQuery,
+};
 
 use crate::args::ClusterArgs;
 use crate::consume::Start;
 use crate::error::CliError;
 use crate::instant::Moment;
 use crate::reach::{cluster_config, with_cluster};
-use crate::topic::{new_table, say};
+use crate::topic::{changes, key_value, new_table, say, settings_json, settings_text};
 use crate::unread::{self, Oldest, human_span};
 
 /// What to do with groups, whether they share partitions or, as share groups do, records.
@@ -27,12 +30,20 @@ Examples:
     List(ListArgs),
     /// Show a group's members, and for each partition how far it has read, how much is left, how old the
     /// oldest unread record is, and how much longer retention keeps it. Of a share group also what its
-    /// members have in hand, for how long, and where its dead letters are.
+    /// members have in flight, for how long, and where its dead letters are.
     #[command(after_help = "\
 Examples:
   corelog group describe billing
+  corelog group describe billing --all
   corelog group describe billing --json")]
     Describe(DescribeArgs),
+    /// Change a group's settings, before its first member joins or while members work.
+    #[command(after_help = "\
+Examples:
+  corelog group alter workers --set share.auto.offset.reset=earliest
+  corelog group alter workers --set errors.deadletterqueue.topic.name=dlq.jobs
+  corelog group alter workers --set share.ordering=key --reset share.delivery.count.limit")]
+    Alter(AlterArgs),
     /// Set how far a group has read. Its members must have stopped.
     #[command(after_help = "\
 Examples:
@@ -64,9 +75,28 @@ pub(crate) struct DescribeArgs {
     /// The groups' names.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    /// Show every setting, not only those that the group sets itself.
+    #[arg(long)]
+    all: bool,
     /// One JSON object per group and line.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `group alter`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+pub(crate) struct AlterArgs {
+    /// The group's name.
+    name: String,
+    /// Set a setting by Kafka's name; may be given more than once.
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value, group = "change")]
+    settings: Vec<(String, String)>,
+    /// Give a setting its default back; may be given more than once.
+    #[arg(long, value_name = "KEY", group = "change")]
+    reset: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -111,6 +141,7 @@ impl GroupCommand {
         match self {
             Self::List(args) => &args.cluster,
             Self::Describe(args) => &args.cluster,
+            Self::Alter(args) => &args.cluster,
             Self::Reset(args) => &args.cluster,
             Self::Delete(args) => &args.cluster,
         }
@@ -123,6 +154,7 @@ pub(crate) fn run(command: GroupCommand, out: &mut dyn Write) -> Result<(), CliE
     with_cluster(config, async |cluster: Cluster| match command {
         GroupCommand::List(args) => list(&cluster, &args, out).await,
         GroupCommand::Describe(args) => describe(&cluster, &args, out).await,
+        GroupCommand::Alter(args) => alter(&cluster, args, out).await,
         GroupCommand::Reset(args) => reset(&cluster, &args, out).await,
         GroupCommand::Delete(args) => delete(&cluster, &args, out).await,
     })
@@ -195,20 +227,41 @@ async fn describe(
     let admin = Admin::new(cluster);
     for name in &args.names {
         let view = admin.describe_group(name).await?;
-        if view.kind == GroupKind::Share {
-            share::describe(cluster, &view, args.json, out).await?;
-            continue;
-        }
-        let mut progress = progress(&admin, &view, &admin.group_offsets(name).await?).await;
-        look_at_unread(cluster, &admin, &mut progress).await?;
-        let now_ms = cluster.world().wall_ms();
+        let configs = settings(&admin, name, args.all).await?;
+        let (mut json, text) = match view.kind {
+            GroupKind::Share => share::describe(cluster, &view, &configs).await?,
+            _ => {
+                let mut progress = progress(&admin, &view, &admin.group_offsets(name).await?).await;
+                look_at_unread(cluster, &admin, &mut progress).await?;
+                let now_ms = cluster.world().wall_ms();
+                (describe_json(&view, &progress, now_ms), describe_text(&view, &progress, now_ms))
+            }
+        };
         if args.json {
-            say(out, &describe_json(&view, &progress, now_ms).to_string())?;
+            json["configs"] = settings_json(&configs);
+            say(out, &json.to_string())?;
         } else {
-            say(out, &describe_text(&view, &progress, now_ms))?;
+            say(out, &(text + &settings_text(&configs)))?;
         }
     }
     Ok(())
+}
+
+/// The settings that a group has set itself, or all of them.
+async fn settings(admin: &Admin, group: &str, all: bool) -> Result<Vec<ConfigEntry>, CliError> {
+    let mut configs = match admin.describe_group_configs(group).await {
+        // Whoever may describe the group need not see its settings.
+        Err(ClientError::Refused { .. }) if !all => Vec::new(),
+        configs => configs?,
+    };
+    configs.retain(|config| all || config.source == ConfigSource::Group);
+    Ok(configs)
+}
+
+async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let changes = changes(args.settings, args.reset);
+    Admin::new(cluster).alter_group_configs(&args.name, &changes).await?;
+    say(out, &format!("changed {} settings of group {}", changes.len(), args.name))
 }
 
 /// Every partition that the group has read, or that a member holds.

@@ -4,7 +4,8 @@ use std::io::Write;
 
 use clap::{Args, Subcommand};
 use client::{
-    Admin, ClientError, Cluster, ConfigChange, ConfigSource, ErrorCode, NewTopic, OffsetQuery,
+    Admin, ClientError, Cluster, ConfigChange, ConfigEntry, ConfigSource, ErrorCode, NewTopic,
+    OffsetQuery,
 };
 use comfy_table::{ContentArrangement, Table, presets};
 
@@ -230,7 +231,7 @@ type Ends = (Option<i64>, Option<i64>);
 fn describe_json(
     view: &client::TopicView,
     ends: &[Ends],
-    configs: &[client::ConfigEntry],
+    configs: &[ConfigEntry],
 ) -> serde_json::Value {
     let partitions: Vec<serde_json::Value> = view
         .partitions
@@ -248,22 +249,16 @@ fn describe_json(
             })
         })
         .collect();
-    let configs: serde_json::Map<String, serde_json::Value> =
-        configs.iter().map(|config| (config.name.clone(), config.value.clone().into())).collect();
     serde_json::json!({
         "name": view.name(),
         "id": view.id().to_string(),
         "internal": view.is_internal,
         "partitions": partitions,
-        "configs": configs,
+        "configs": settings_json(configs),
     })
 }
 
-fn describe_text(
-    view: &client::TopicView,
-    ends: &[Ends],
-    configs: &[client::ConfigEntry],
-) -> String {
+fn describe_text(view: &client::TopicView, ends: &[Ends], configs: &[ConfigEntry]) -> String {
     let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
     let list = |ids: &[i32]| ids.iter().map(ToString::to_string).collect::<Vec<String>>().join(",");
     let mut table =
@@ -280,28 +275,44 @@ fn describe_text(
         ]);
     }
     let mut text = format!("topic {}  id {}\n{}", view.name(), view.id(), table.trim_fmt());
-    if !configs.is_empty() {
-        let mut table = new_table(&["SETTING", "VALUE", "FROM"]);
-        for config in configs {
-            let source = match config.source {
-                ConfigSource::Topic => "topic",
-                ConfigSource::Broker => "broker",
-                ConfigSource::Default => "default",
-                ConfigSource::Unknown => "?",
-            };
-            let value = config.value.clone().unwrap_or_else(|| "-".to_owned());
-            table.add_row([config.name.clone(), value, source.to_owned()]);
-        }
-        text.push_str(&format!("\n{}", table.trim_fmt()));
-    }
+    text.push_str(&settings_text(configs));
     text
+}
+
+/// Settings in a table; nothing if there are none.
+pub(crate) fn settings_text(configs: &[ConfigEntry]) -> String {
+    if configs.is_empty() {
+        return String::new();
+    }
+    let mut table = new_table(&["SETTING", "VALUE", "FROM"]);
+    for config in configs {
+        let source = match config.source {
+            ConfigSource::Topic => "topic",
+            ConfigSource::Group => "group",
+            ConfigSource::Broker => "broker",
+            ConfigSource::Default => "default",
+            ConfigSource::Unknown => "?",
+        };
+        let value = config.value.clone().unwrap_or_else(|| "-".to_owned());
+        table.add_row([config.name.clone(), value, source.to_owned()]);
+    }
+    format!("\n{}", table.trim_fmt())
+}
+
+/// The same as an object of names and values.
+pub(crate) fn settings_json(configs: &[ConfigEntry]) -> serde_json::Value {
+    configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect()
+}
+
+/// What `--set` and `--reset` ask for.
+pub(crate) fn changes(set: Vec<(String, String)>, reset: Vec<String>) -> Vec<ConfigChange> {
+    let set = set.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
+    set.chain(reset.into_iter().map(ConfigChange::Reset)).collect()
 }
 
 async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = Admin::new(cluster);
-    let set = args.settings.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
-    let reset = args.reset.into_iter().map(ConfigChange::Reset);
-    let changes: Vec<ConfigChange> = set.chain(reset).collect();
+    let changes = changes(args.settings, args.reset);
     if !changes.is_empty() {
         admin.alter_configs(&args.name, &changes).await?;
         say(out, &format!("changed {} settings of topic {}", changes.len(), args.name))?;

@@ -10,10 +10,11 @@ use tests::place;
 use tests::seeded::Seeded;
 
 /// What the page's last commands print: all is done but the record that was rejected, and that is in the queue for dead letters.
-const SAID: [&str; 3] = [
+const SAID: [&str; 4] = [
     "Processed a total of 99 messages",
     "__dlq.errors.group:workers",
     "Offset rejected by client.",
+    "dead letters go to dlq.mails: 1 records there",
 ];
 
 const TOOLS: [(&str, &str); 6] = [

@@ -51,7 +51,7 @@ public final class Queue {
         settings.put("group.id", run.name());
         if (run.is("synced")) {
             settings.put("share.acknowledgement.mode", "explicit");
-            // Else a few members would have all that may be in hand at a time.
+            // Else a few members would have all that may be in flight at a time.
             settings.put("max.poll.records", 50);
         }
         ByteArrayDeserializer bytes = new ByteArrayDeserializer();

@@ -236,7 +236,7 @@ pub(crate) struct Work {
     /// For how long the one has been held that was handed out or renewed first; -1 if none is.
     pub(crate) acquired_for_ms: i64,
     /// How many are given up and not yet copied to the dead letters.
-    pub(crate) burying: i64,
+    pub(crate) archiving: i64,
 }
 
 /// What is under way in a partition that is led here.
@@ -259,7 +259,7 @@ pub(crate) async fn work(
     }
     // Nobody reads it.
     let kept = read(shard, group, partition).await?.unwrap_or_default();
-    Ok(Work { acquired: 0, acquired_for_ms: -1, burying: kept.burying() })
+    Ok(Work { acquired: 0, acquired_for_ms: -1, archiving: kept.archiving() })
 }
 
 /// Has a group go on from this offset; it has no members.

@@ -1,12 +1,10 @@
-//! `corelog group describe` of a share group: what is left, what members have in hand, and where the dead letters are.
+//! `corelog group describe` of a share group: what is left, what members have in flight, and where the dead letters are.
 
-use std::io::Write;
-
-use client::{Admin, ClientError, Cluster, GroupView, OffsetQuery, ShareOffset};
+use client::{Admin, ClientError, Cluster, ConfigEntry, GroupView, OffsetQuery, ShareOffset};
 
 use super::{members_json, members_text};
 use crate::error::CliError;
-use crate::topic::{new_table, say};
+use crate::topic::new_table;
 use crate::unread::{self, Oldest, human_span};
 
 /// The setting that names the topic for records which are given up.
@@ -34,22 +32,17 @@ struct Queue {
     records: Option<i64>,
 }
 
-/// Describes one group.
+/// Describes one group, which has these settings, in JSON and in text.
 pub(super) async fn describe(
     cluster: &Cluster,
     view: &GroupView,
-    as_json: bool,
-    out: &mut dyn Write,
-) -> Result<(), CliError> {
+    configs: &[ConfigEntry],
+) -> Result<(serde_json::Value, String), CliError> {
     let admin = Admin::new(cluster);
     let progress = progress(cluster, &admin, &view.id).await?;
-    let queue = queue(&admin, &view.id).await?;
-    let now_ms = cluster.world().wall_ms();
-    let told = match as_json {
-        true => json(view, &progress, queue.as_ref(), now_ms).to_string(),
-        false => text(view, &progress, queue.as_ref(), now_ms),
-    };
-    say(out, &told)
+    let queue = queue(&admin, configs).await?;
+    let (queue, now_ms) = (queue.as_ref(), cluster.world().wall_ms());
+    Ok((json(view, &progress, queue, now_ms), text(view, &progress, queue, now_ms)))
 }
 
 async fn progress(
@@ -74,13 +67,8 @@ async fn progress(
     Ok(progress)
 }
 
-async fn queue(admin: &Admin, group: &str) -> Result<Option<Queue>, CliError> {
-    // Whoever may describe the group need not see its settings, nor that topic.
-    let configs = match admin.describe_group_configs(group).await {
-        Err(ClientError::Refused { .. }) => return Ok(None),
-        configs => configs?,
-    };
-    let named = configs.into_iter().find(|entry| entry.name == QUEUE).and_then(|it| it.value);
+async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, CliError> {
+    let named = configs.iter().find(|entry| entry.name == QUEUE).and_then(|it| it.value.clone());
     let Some(topic) = named.filter(|name| !name.is_empty()) else { return Ok(None) };
     let view = match admin.describe_topic(&topic).await {
         Ok(view) => view,
@@ -116,9 +104,9 @@ fn json(
             "lag_seconds": one.behind_ms(now_ms).map(|ms| ms / 1000),
             "kept_until_ms": one.oldest.kept_until_ms(),
             "kept_by_size": one.oldest.retention.map(|it| it.by_size),
-            "in_hand": one.told.acquired,
-            "in_hand_seconds": one.told.acquired_for_ms.map(|ms| ms / 1000),
-            "waiting_for_dead_letters": one.told.burying,
+            "in_flight": one.told.acquired,
+            "oldest_lock_seconds": one.told.acquired_for_ms.map(|ms| ms / 1000),
+            "waiting_for_dead_letters": one.told.archiving,
         })
     });
     serde_json::json!({
@@ -130,7 +118,7 @@ fn json(
         "partitions": partitions.collect::<Vec<_>>(),
         "lag": sum(progress, |told| told.lag),
         "lag_seconds": longest_ms(progress, now_ms).map(|ms| ms / 1000),
-        "in_hand": sum(progress, |told| told.acquired),
+        "in_flight": sum(progress, |told| told.acquired),
         "dead_letters": queue.map(|it| serde_json::json!({ "topic": it.topic, "records": it.records })),
     })
 }
@@ -154,7 +142,7 @@ fn text(view: &GroupView, progress: &[Progress], queue: Option<&Queue>, now_ms: 
         text.push_str(&format!(", the oldest from {} ago", human_span(behind)));
     }
     if let Some(held) = sum(progress, |told| told.acquired).filter(|held| *held > 0) {
-        text.push_str(&format!("  {held} in hand"));
+        text.push_str(&format!("  {held} in flight"));
     }
     match queue {
         None => {}
@@ -185,9 +173,9 @@ fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
         "LAG",
         "BEHIND",
         "KEPT FOR",
-        "IN HAND",
-        "HELD FOR",
-        "TO BURY",
+        "IN FLIGHT",
+        "OLDEST LOCK",
+        "TO DEAD LETTERS",
     ]);
     for one in progress {
         table.add_row([
@@ -200,7 +188,7 @@ fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
             one.oldest.kept_for(now_ms),
             number(one.told.acquired),
             span(one.told.acquired_for_ms),
-            number(one.told.burying),
+            number(one.told.archiving),
         ]);
     }
     table.trim_fmt()

@@ -72,12 +72,27 @@ pub struct ConfigEntry {
 pub enum ConfigSource {
     /// The topic has its own.
     Topic,
+    /// The group has its own.
+    Group,
     /// The brokers' configuration.
     Broker,
     /// Nobody: it is the built-in default.
     Default,
     /// The broker named a source that this client does not know.
     Unknown,
+}
+
+impl ConfigSource {
+    /// By its number in the answer to DescribeConfigs, which both protocols use.
+    pub(crate) fn from_code(code: i16) -> Self {
+        match code {
+            1 => Self::Topic,
+            2..=4 => Self::Broker,
+            5 => Self::Default,
+            8 => Self::Group,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 /// One topic in a list.

@@ -1,8 +1,8 @@
-//! Share groups: how far they have come, what their members have in hand, and setting that anew.
+//! Share groups: how far they have come, what their members have in flight, and setting that anew.
 
 use protocol::native::configs::Resource;
 
-use super::{Admin, ConfigChange, ConfigEntry, GroupOffset, accept};
+use super::{Admin, ConfigChange, ConfigEntry, ConfigSource, GroupOffset, accept};
 use crate::error::ClientError;
 
 /// How far a share group has come in a partition.
@@ -21,7 +21,7 @@ pub struct ShareOffset {
     /// For how long the one has been held that was handed out or renewed first; `None` if none is.
     pub acquired_for_ms: Option<i64>,
     /// How many are given up and not yet copied to the dead letters.
-    pub burying: Option<i64>,
+    pub archiving: Option<i64>,
 }
 
 /// The kind of resource that a group is.
@@ -100,6 +100,8 @@ fn is_so(change: &ConfigChange, entries: &[ConfigEntry]) -> bool {
         ConfigChange::Set(name, value) => {
             entries.iter().any(|it| it.name == *name && it.value.as_ref() == Some(value))
         }
-        ConfigChange::Reset(_) => true,
+        ConfigChange::Reset(name) => {
+            !entries.iter().any(|it| it.name == *name && it.source == ConfigSource::Group)
+        }
     }
 }

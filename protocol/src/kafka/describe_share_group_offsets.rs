@@ -14,7 +14,7 @@ crate::message! {
         /// One entry for each group.
         groups: Vec<ShareOffsetsGroup<'a>>, in 0.., capped Groups;
     } tagged {
-        /// Whether to tell what members have in hand, too.
+        /// Whether to tell what members have in flight, too.
         10_000 => with_work: bool, in 0..;
     }
 
@@ -84,6 +84,6 @@ crate::message! {
         /// For how long a member has had the one that was handed out or renewed first, in milliseconds, or -1.
         10_001 => acquired_for_ms: i64 = -1, in 0..;
         /// How many records are given up and not yet copied to the dead letters, or -1.
-        10_002 => burying: i64 = -1, in 0..;
+        10_002 => archiving: i64 = -1, in 0..;
     }
 }

@@ -114,7 +114,7 @@ fn what_compaction_takes_away_holds_nobody_up() {
     {
         assert!(Instant::now() < deadline, "nothing is compacted");
     }
-    // What it has in hand is not there any more, and neither is most of what was given back.
+    // What it has in flight is not there any more, and neither is most of what was given back.
     assert_eq!(one.acknowledge(&[(0, 3, RELEASE)]), ErrorCode::None);
     finish(&mut client, &mut two, 14);
 }
@@ -133,7 +133,7 @@ fn what_retention_takes_away_holds_nobody_up() {
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(10), [(0, 9, 1)]);
     assert_eq!(one.acknowledge(&[(3, 3, ACCEPT), (5, 9, RELEASE)]), ErrorCode::None);
-    // Some are done, some in hand, and some wait for the next member.
+    // Some are done, some in flight, and some wait for the next member.
     until("retention deletes all", || first_offset(&mut client, "t") == 10);
     produce(&mut client, 1);
     assert_eq!(finish(&mut client, &mut one, 11), BTreeSet::from([10]));
@@ -146,7 +146,7 @@ fn a_group_goes_on_where_people_have_cut_the_log() {
     let mut one = Member::join(&server, "one");
     one.exactly = true;
     assert_eq!(one.fetch(4), [(0, 3, 1)]);
-    // All that it has in hand, and all that it could still get.
+    // All that it has in flight, and all that it could still get.
     assert_eq!(delete_records(&mut client, 10), 10);
     produce(&mut client, 2);
     assert_eq!(finish(&mut client, &mut one, 12), BTreeSet::from([10, 11]));

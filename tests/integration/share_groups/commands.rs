@@ -55,16 +55,19 @@ fn a_queue_is_worked_off_described_and_reset_by_commands() {
     let told = described(&server);
     assert_eq!((&told["state"], &told["protocol_type"]), (&"Stable".into(), &"share".into()));
     assert_eq!(told["members"].as_array().unwrap().len(), 1);
-    assert_eq!((&told["lag"], &told["in_hand"]), (&6.into(), &2.into()), "{told}");
+    assert_eq!((&told["lag"], &told["in_flight"]), (&6.into(), &2.into()), "{told}");
     let letters = serde_json::json!({ "topic": "dlq.t", "records": 1 });
     assert_eq!(told["dead_letters"], letters);
     let part = &told["partitions"][0];
     assert_eq!((&part["start"], &part["end"]), (&4.into(), &10.into()), "{part}");
     assert!((0..60).contains(&part["lag_seconds"].as_i64().unwrap()), "{part}");
-    assert!((0..30).contains(&part["in_hand_seconds"].as_i64().unwrap()), "{part}");
+    assert!((0..30).contains(&part["oldest_lock_seconds"].as_i64().unwrap()), "{part}");
     let text = said(&server, &["group", "describe", "g"]);
     assert!(text.starts_with("share group g  Stable  1 members  6 records left"), "{text}");
-    assert!(text.contains("2 in hand") && text.contains("dead letters go to dlq.t: 1 "), "{text}");
+    assert!(
+        text.contains("2 in flight") && text.contains("dead letters go to dlq.t: 1 "),
+        "{text}"
+    );
 
     let reset = ["group", "reset", "g", "--topic", "t", "--to", "8"];
     let refused = corelog(&server, &reset).output().unwrap();
@@ -78,6 +81,33 @@ fn a_queue_is_worked_off_described_and_reset_by_commands() {
     said(&server, &["group", "delete", "g"]);
     let gone = corelog(&server, &["group", "describe", "g"]).output().unwrap();
     assert!(!gone.status.success() && gone.stdout.is_empty());
+}
+
+#[test]
+fn settings_of_a_group_are_changed_and_shown_by_commands() {
+    if is_foreign() {
+        return;
+    }
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    produce(&mut client, 2);
+    let (reset, limit) = ("share.auto.offset.reset", "share.delivery.count.limit");
+    let (earliest, twice) = (format!("{reset}=earliest"), format!("{limit}=2"));
+    // Before the group is there.
+    said(&server, &["group", "alter", "g", "--set", &earliest, "--set", &twice]);
+    assert_eq!(taken(&server, &["--count", "2"]), [0, 1]);
+    assert_eq!(described(&server)["configs"], serde_json::json!({ reset: "earliest", limit: "2" }));
+
+    let beyond = ["group", "alter", "g", "--reset", reset, "--set", &format!("{limit}=1000")];
+    let refused = corelog(&server, &beyond).output().unwrap();
+    let errors = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && errors.contains(limit), "{errors}");
+    said(&server, &["group", "alter", "g", "--reset", limit]);
+    assert_eq!(described(&server)["configs"], serde_json::json!({ reset: "earliest" }));
+    let text = said(&server, &["group", "describe", "g", "--all"]);
+    let has = |row: [&str; 3]| text.lines().any(|line| line.split_whitespace().eq(row));
+    assert!(has([reset, "earliest", "group"]) && has([limit, "5", "default"]), "{text}");
 }
 
 #[test]

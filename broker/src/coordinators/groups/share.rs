@@ -2,7 +2,7 @@
 //!
 //! Any number of members may read a partition, so nobody has to give one up before another gets it: what a member is told
 //! counts at once. Members are not written down either. After a restart, or with another home, they are unknown; they join
-//! again by themselves with their next heartbeat, and what they have in hand stays theirs. What is written is that the group
+//! again by themselves with their next heartbeat, and what they have in flight stays theirs. What is written is that the group
 //! exists, and of which topics it has read.
 
 use std::collections::BTreeMap;

@@ -123,7 +123,7 @@ async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
 }
 
 /// Copies what the group has given up, until nothing of that is left.
-pub(super) async fn bury(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
+pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
     // It must be known for sure that they are given up.
     while share.until_written().await.is_ok() && !shard.is_stopping() {
         let dead = share.look(Window::dead).unwrap_or_default();
@@ -134,7 +134,7 @@ pub(super) async fn bury(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
             copy(shard, share, one).await;
             // Else whoever leads the partition next copies it.
             if shard.is_stopping()
-                || share.with(shard, |window| window.buried(one.first, one.last)).is_err()
+                || share.with(shard, |window| window.archived(one.first, one.last)).is_err()
             {
                 return;
             }

@@ -44,7 +44,7 @@ pub(crate) struct SharePartition {
     written: Cell<u64>,
     is_writing: Cell<bool>,
     /// Whether somebody copies records that were given up.
-    is_burying: Cell<bool>,
+    is_archiving: Cell<bool>,
     timer: Cell<Timer>,
     /// The phase, the window or what is written has changed.
     changed: Notify,
@@ -77,7 +77,7 @@ impl SharePartition {
             readers: RefCell::default(),
             written: Cell::new(0),
             is_writing: Cell::new(false),
-            is_burying: Cell::new(false),
+            is_archiving: Cell::new(false),
             timer: Cell::new(Timer::NONE),
             changed: Notify::new(),
             record_bytes: Cell::new(1024),
@@ -91,29 +91,29 @@ impl SharePartition {
             };
             here.changed.notify_all();
             // An earlier leader may not have come to it.
-            here.bury_any(&there);
+            here.archive_any(&there);
         });
         share
     }
 
     /// Has records copied that were given up, if there are any and the group wants that.
-    fn bury_soon(self: &Rc<Self>, shard: &Rc<Shard>) {
-        if self.settings(shard).rules.buries {
-            self.bury_any(shard);
+    fn archive_soon(self: &Rc<Self>, shard: &Rc<Shard>) {
+        if self.settings(shard).rules.has_dead_letters {
+            self.archive_any(shard);
         }
     }
 
     /// The same where the group may have wanted it earlier: without a queue they are just finished.
-    fn bury_any(self: &Rc<Self>, shard: &Rc<Shard>) {
+    fn archive_any(self: &Rc<Self>, shard: &Rc<Shard>) {
         let has_dead = || self.look(|window| !window.dead().is_empty()).unwrap_or(false);
-        if self.is_burying.get() || !has_dead() {
+        if self.is_archiving.get() || !has_dead() {
             return;
         }
-        self.is_burying.set(true);
+        self.is_archiving.set(true);
         let (here, there) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move {
-            dead_letters::bury(&there, &here).await;
-            here.is_burying.set(false);
+            dead_letters::archive(&there, &here).await;
+            here.is_archiving.set(false);
             there.shares.tidy(&here);
         });
     }
@@ -274,7 +274,7 @@ impl SharePartition {
         shard.metrics.add(Count::ShareAccepted, accepted);
         shard.metrics.add(Count::ShareReleased, released);
         shard.metrics.add(Count::ShareRejected, rejected);
-        self.bury_soon(shard);
+        self.archive_soon(shard);
         Ok(())
     }
 
@@ -293,12 +293,12 @@ impl SharePartition {
         // Of one that is not served nobody has anything.
         let now = shard.world.now();
         let _given_back = self.with(shard, |window| window.leave(now, member, &settings.rules));
-        self.bury_soon(shard);
+        self.archive_soon(shard);
     }
 
     /// Whether nobody reads it and nothing is left to write.
     pub(crate) fn is_idle(&self) -> bool {
-        self.readers.borrow().is_empty() && !self.is_writing.get() && !self.is_burying.get()
+        self.readers.borrow().is_empty() && !self.is_writing.get() && !self.is_archiving.get()
     }
 
     /// The time has come for locks to end.
@@ -307,7 +307,7 @@ impl SharePartition {
         let (now, settings) = (shard.world.now(), self.settings(shard));
         let ended = self.with(shard, |window| window.tick(now, &settings.rules)).unwrap_or(0);
         shard.metrics.add(Count::ShareTimedOut, u64::try_from(ended).unwrap_or(0));
-        self.bury_soon(shard);
+        self.archive_soon(shard);
     }
 
     /// Waits until there may be more to hand out than when the window had opened so often, or the state must be read again.
@@ -334,7 +334,7 @@ impl SharePartition {
         self.look(|window| Work {
             acquired: window.acquired(),
             acquired_for_ms: window.first_lock().map_or(-1, held_for),
-            burying: window.dead().iter().map(|dead| dead.last - dead.first + 1).sum(),
+            archiving: window.dead().iter().map(|dead| dead.last - dead.first + 1).sum(),
         })
     }
 

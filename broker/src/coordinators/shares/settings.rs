@@ -116,7 +116,7 @@ impl GroupSettings {
                 width_max: (!records_wait).then_some(locks),
                 open_max: locks,
                 renews: text("share.renew.acknowledge.enable").eq_ignore_ascii_case("true"),
-                buries: dead_letters.is_some(),
+                has_dead_letters: dead_letters.is_some(),
                 rest,
                 rest_max: millis("share.redelivery.delay.max.ms"),
             },

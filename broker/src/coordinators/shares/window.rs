@@ -44,7 +44,7 @@ pub(crate) struct Rules {
     /// Whether locks may be renewed.
     pub(crate) renews: bool,
     /// Whether records that are given up are copied before they count as archived.
-    pub(crate) buries: bool,
+    pub(crate) has_dead_letters: bool,
     /// How long a record that came back rests before its second delivery, and at most before a later one: each rest is twice as
     /// long as the one before.
     pub(crate) rest: Duration,
@@ -112,7 +112,7 @@ impl Kept {
     }
 
     /// How many are given up and not yet copied to the dead letters.
-    pub(crate) fn burying(&self) -> i64 {
+    pub(crate) fn archiving(&self) -> i64 {
         self.count(|state| state == ARCHIVING)
     }
 
@@ -133,7 +133,7 @@ const SPANS_MAX: usize = 10_000;
 
 /// For so long after one answer the next one may wait to be larger,
 const GATHER_MAX: Duration = Duration::from_millis(5);
-/// while it has less than one part in so many of what members have in hand.
+/// while it has less than one part in so many of what members have in flight.
 const GATHER_PART: i64 = 3;
 
 /// The offset of a record, and where it lies: see [`Batch::bytes`].
@@ -270,7 +270,7 @@ impl Window {
     }
 
     /// These are copied, or there is nothing to copy: they are done.
-    pub(crate) fn buried(&mut self, first: i64, last: i64) {
+    pub(crate) fn archived(&mut self, first: i64, last: i64) {
         self.spans.edit(&[(first, last)], |_, span| {
             if matches!(span.state, State::Archiving(_)) {
                 span.state = State::Archived;
@@ -494,7 +494,7 @@ impl Rules {
 
     /// What becomes of a record that nobody gets any more.
     fn given_up(&self, reason: Reason) -> State {
-        if self.buries { State::Archiving(reason) } else { State::Archived }
+        if self.has_dead_letters { State::Archiving(reason) } else { State::Archived }
     }
 
     /// How many records of a batch are handed out together that were handed out `count` times before; `None`: as many as

@@ -1,6 +1,6 @@
 //! DescribeShareGroupOffsets (key 90), versions 0 and 1: how far share groups have come.
 //!
-//! 1 how much is left. By a tag of our own: what members have in hand, which only the leader of a partition knows.
+//! 1 how much is left. By a tag of our own: what members have in flight, which only the leader of a partition knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -167,7 +167,7 @@ async fn end(shard: &Rc<Shard>, image: &Image, id: TopicPartition) -> Result<i64
     shard.peers.ask(shard, leader, &request, read).await?
 }
 
-/// Adds what members have in hand; where that cannot be learned now, it is left out.
+/// Adds what members have in flight; where that cannot be learned now, it is left out.
 async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGroupResponse<'_>) {
     let mut leaders: BTreeMap<BrokerId, Vec<ShareOffsetsTopic<'_>>> = BTreeMap::new();
     for topic in &group.topics {
@@ -199,7 +199,7 @@ async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGrou
                 if let Some(work) = found.get(&(topic.topic_id, partition.partition_index)) {
                     partition.acquired = work.acquired;
                     partition.acquired_for_ms = work.acquired_for_ms;
-                    partition.burying = work.burying;
+                    partition.archiving = work.archiving;
                 }
             }
         }
@@ -211,14 +211,14 @@ fn found(response: &DescribeShareGroupOffsetsResponse<'_>) -> BTreeMap<(TopicId,
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let partitions = topics.flat_map(|topic| {
         topic.partitions.iter().filter(|it| !it.error_code.is_error()).map(|it| {
-            let Partition { acquired, acquired_for_ms, burying, .. } = *it;
-            ((topic.topic_id, it.partition_index), Work { acquired, acquired_for_ms, burying })
+            let Partition { acquired, acquired_for_ms, archiving, .. } = *it;
+            ((topic.topic_id, it.partition_index), Work { acquired, acquired_for_ms, archiving })
         })
     });
     partitions.collect()
 }
 
-/// For another broker, where the groups live: what their members have in hand in partitions that are led here, and nothing else.
+/// For another broker, where the groups live: what their members have in flight in partitions that are led here, and nothing else.
 pub(in crate::server) async fn work<'a>(
     shard: &Rc<Shard>,
     body: &DescribeShareGroupOffsetsRequest<'a>,
@@ -235,13 +235,13 @@ pub(in crate::server) async fn work<'a>(
                     None => Err(ErrorCode::UnknownTopicOrPartition),
                 };
                 let error_code = work.err().unwrap_or(ErrorCode::None);
-                let Work { acquired, acquired_for_ms, burying } = work.unwrap_or_default();
+                let Work { acquired, acquired_for_ms, archiving } = work.unwrap_or_default();
                 partitions.push(Partition {
                     partition_index,
                     error_code,
                     acquired,
                     acquired_for_ms,
-                    burying,
+                    archiving,
                     ..Partition::default()
                 });
             }

@@ -1,5 +1,5 @@
 //! What another broker asks in Kafka's words: whether a producer may write to it in a transaction, to write down how
-//! transactions have ended, how far share groups have come and what their members have in hand, and where a partition ends.
+//! transactions have ended, how far share groups have come and what their members have in flight, and where a partition ends.
 //! Clients ask so, too, who coordinates their transactions, and to end them.
 
 use std::collections::BTreeSet;

@@ -188,12 +188,7 @@ fn entry(config: &DescribeConfigsResourceResult<'_>) -> ConfigEntry {
     ConfigEntry {
         name: config.name.to_owned(),
         value: config.value.map(str::to_owned),
-        source: match config.config_source {
-            1 => ConfigSource::Topic,
-            2..=4 => ConfigSource::Broker,
-            5 => ConfigSource::Default,
-            _ => ConfigSource::Unknown,
-        },
+        source: ConfigSource::from_code(config.config_source.into()),
         is_read_only: config.read_only,
         is_sensitive: config.is_sensitive,
     }

@@ -240,6 +240,6 @@ fn offset(topic: &str, partition: &ShareOffsetsPartition<'_>) -> ShareOffset {
         lag: known(partition.lag),
         acquired: known(partition.acquired),
         acquired_for_ms: known(partition.acquired_for_ms),
-        burying: known(partition.burying),
+        archiving: known(partition.archiving),
     }
 }

@@ -69,12 +69,7 @@ impl Speaker {
         let entries = described.entries().map(|entry| ConfigEntry {
             name: entry.name.to_owned(),
             value: entry.value.map(str::to_owned),
-            source: match entry.source {
-                1 => ConfigSource::Topic,
-                2..=4 => ConfigSource::Broker,
-                5 => ConfigSource::Default,
-                _ => ConfigSource::Unknown,
-            },
+            source: ConfigSource::from_code(entry.source.into()),
             is_read_only: entry.read_only,
             is_sensitive: entry.sensitive,
         });

@@ -79,7 +79,7 @@ fn in_key_order() -> GroupSettings {
         width_max: Some(100),
         open_max: 100,
         renews: true,
-        buries: false,
+        has_dead_letters: false,
         rest: Duration::ZERO,
         rest_max: Duration::ZERO,
     };

@@ -17,7 +17,7 @@ fn rules() -> Rules {
         width_max: Some(100),
         open_max: 100,
         renews: true,
-        buries: false,
+        has_dead_letters: false,
         rest: Duration::ZERO,
         rest_max: Duration::from_secs(60),
     }
@@ -81,9 +81,9 @@ impl Stage {
                 let start = rest[0].parse().expect("an offset");
                 self.window.fit(start, i64::MAX);
             }
-            "buried" => {
+            "archived" => {
                 let (first, last) = range(rest[0]);
-                self.window.buried(first, last);
+                self.window.archived(first, last);
             }
             "restart" => self.window = Window::restore(&self.window.keep()),
             other => self.say(&format!("no such command: {other}")),
@@ -97,7 +97,7 @@ impl Stage {
             "limit" => self.rules.deliveries_max = value.parse().expect("a number"),
             "width" => self.rules.width_max = Some(value.parse().expect("a number")),
             "open" => self.rules.open_max = value.parse().expect("a number"),
-            "buries" => self.rules.buries = value == "yes",
+            "dead_letters" => self.rules.has_dead_letters = value == "yes",
             "rest" => {
                 self.rules.rest = Duration::from_secs(value.parse().expect("a number"));
             }
@@ -195,7 +195,7 @@ scenarios! {
     gaps_and_markers_are_passed_over
     a_full_window_waits
     a_restart_forgets_who_has_what
-    given_up_records_are_buried
+    given_up_records_are_dead_letters
     records_rest_before_they_come_again
     keys_are_kept_in_order
     records_that_wait_hold_no_others_up
@@ -241,9 +241,9 @@ fn what_makes_no_sense_changes_nothing() {
 #[test]
 fn a_little_room_in_a_busy_window_gathers_for_a_moment() {
     let (rules, now) = (rules(), Nanos::ZERO + Duration::from_secs(1));
-    let gathers = |in_hand: i64, wanted, log_end, later| {
+    let gathers = |in_flight: i64, wanted, log_end, later| {
         let mut window = Window::restore(&Kept::default());
-        let ask = Ask { member: Arc::from("a"), records: in_hand, exactly: true };
+        let ask = Ask { member: Arc::from("a"), records: in_flight, exactly: true };
         window.acquire(now, &ask, (0, [Batch::whole(0, 99, true)].into_iter()), &rules);
         window.gathers_until(now + later, wanted, log_end, &rules)
     };

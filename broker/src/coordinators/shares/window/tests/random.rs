@@ -54,7 +54,7 @@ impl Life {
         let width = 5 + dice.offset(60);
         rules.width_max = (dice.roll(2) == 0).then_some(width);
         rules.open_max = 1 + dice.offset(width);
-        rules.buries = dice.roll(2) == 0;
+        rules.has_dead_letters = dice.roll(2) == 0;
         let (mut log, mut next) = (Vec::new(), 0);
         let keys = dice.roll(2) * 12;
         while next < 200 {
@@ -201,7 +201,7 @@ impl Life {
             }
             _ => {
                 let dead = self.window.dead();
-                dead.iter().for_each(|it| self.window.buried(it.first, it.last));
+                dead.iter().for_each(|it| self.window.archived(it.first, it.last));
             }
         }
         self.check();
@@ -229,7 +229,7 @@ impl Life {
             self.window.leave(self.now, "c", &self.rules);
             self.release(|_, _| true);
             for dead in self.window.dead() {
-                self.window.buried(dead.first, dead.last);
+                self.window.archived(dead.first, dead.last);
             }
             self.fetch("a");
             let owned: Vec<i64> = self
