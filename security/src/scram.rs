@@ -136,7 +136,9 @@ pub struct Server {
     exists: bool,
     /// What came before the client's name, which it must repeat.
     header: String,
+    /// The client's nonce and ours behind it, and where ours begins.
     nonce: String,
+    own_nonce_at: usize,
     /// Both first messages, as they are signed.
     said: String,
 }
@@ -188,12 +190,15 @@ impl Server {
         let exists = found.is_some();
         let decoy = decoy(mechanism, decoy_key, &user);
         let credential = found.unwrap_or(decoy);
-        let nonce = format!("{nonce}{own_nonce}");
+        let (own_nonce_at, nonce) = (nonce.len(), format!("{nonce}{own_nonce}"));
         let salt = base64::encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
         let header = format!("{binding},{authorization},");
         let said = format!("{bare},{answer}");
-        Ok((Self { mechanism, user, credential, exists, header, nonce, said }, answer))
+        Ok((
+            Self { mechanism, user, credential, exists, header, nonce, own_nonce_at, said },
+            answer,
+        ))
     }
 
     /// The name that the client gave.
@@ -218,7 +223,10 @@ impl Server {
         let mut next = |name: &str| attributes.next().and_then(|it| it.strip_prefix(name));
         let header = next("c=").and_then(base64::decode).ok_or(ScramError::Malformed)?;
         let nonce = next("r=").ok_or(ScramError::Malformed)?;
-        if header != self.header.as_bytes() || nonce != self.nonce {
+        // librdkafka before 2.6.1, which distributions ship for years to come, says its own nonce twice. The proof covers ours either way.
+        let before = nonce.strip_suffix(&self.nonce).ok_or(ScramError::Malformed)?;
+        let is_known = before.is_empty() || before == &self.nonce[..self.own_nonce_at];
+        if header != self.header.as_bytes() || !is_known {
             return Err(ScramError::Malformed);
         }
         let signed = format!("{},{unsigned}", self.said);
@@ -375,6 +383,17 @@ mod tests {
         for message in ["", "c=biws", "c=biws,r=x,p=", "c=eSws,r=x,p=AAAA", "c=biws,r=y,p=AAAA"] {
             let (server, _) = begin(b"n,,n=a,r=x", None).unwrap();
             assert_eq!(server.finish(message.as_bytes()), Err(ScramError::Malformed), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_client_may_say_its_own_nonce_twice_but_no_other() {
+        for (before, error) in
+            [("x", ScramError::Wrong), ("y", ScramError::Malformed), ("xx", ScramError::Malformed)]
+        {
+            let (server, _) = begin(b"n,,n=user,r=x", Some(pencil())).unwrap();
+            let last = format!("c=biws,r={before}x{OWN_NONCE},p={}", base64::encode(&[0; 32]));
+            assert_eq!(server.finish(last.as_bytes()), Err(error), "{before}");
         }
     }
 

@@ -65,8 +65,10 @@ fn clients(only: &[String]) -> Vec<Program> {
         Program::java("java", "Logins", &[]),
         Program::python("confluent-kafka", "logins.py"),
         Program::python("kafka-python", "logins.py"),
+        Program::python("kcat", "logins.py"),
         Program::go("franz-go", "logins"),
         Program::go("sarama", "logins"),
+        Program::go("sarama-sasl-v0", "logins"),
         Program::node("kafkajs", "kafkajs_logins.js"),
     ];
     clients.retain(|client| only.is_empty() || only.iter().any(|name| name == client.name));
@@ -136,11 +138,14 @@ fn attempt(clients: &[Program], ways: &[Way], dir: &Path) -> io::Result<(usize, 
     let mut running = Vec::new();
     for client in clients.iter().cloned() {
         let log = dir.join(format!("{}.log", client.name));
-        let tasks: Vec<String> = ways.iter().map(|way| way.task.to_string()).collect();
         let name = client.name;
-        running.push((name, thread::spawn(move || answers(&client, &tasks, &log))));
+        // kcat cannot be given a token.
+        let can = |way: &&Way| name != "kcat" || way.task.get("token").is_none();
+        let ways: Vec<&Way> = ways.iter().filter(can).collect();
+        let tasks: Vec<String> = ways.iter().map(|way| way.task.to_string()).collect();
+        running.push((name, ways, thread::spawn(move || answers(&client, &tasks, &log))));
     }
-    for (name, thread) in running {
+    for (name, ways, thread) in running {
         let answers =
             thread.join().map_err(|_panicked| io::Error::other("a thread panicked"))??;
         let mut wrong = Vec::new();

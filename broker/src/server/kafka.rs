@@ -266,6 +266,9 @@ pub(crate) fn records_at(front: &[u8]) -> Option<usize> {
 
 /// Handles one frame, length prefix removed.
 pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: Nanos) -> Handled {
+    if let Some(login) = connection.login.as_ref().filter(|login| login.is_bare()) {
+        return Box::pin(login::handle_bare(login, connection, &frame)).await;
+    }
     let mut reader = Reader::request(&frame);
     let decoded = RequestHeader::decode(&mut reader);
     let body_at = frame.len() - reader.left_bytes();

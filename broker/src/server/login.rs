@@ -1,5 +1,6 @@
 //! Logging in by SASL: what a client must say before its requests are served, and again when its login has run out (KIP-368).
-//! The messages are Kafka's in both dialects.
+//! The messages are Kafka's in both dialects. Behind version 0 of SaslHandshake, which older clients send, they come bare: each
+//! with its length, and in no request (KIP-43, before KIP-152).
 //!
 //! A failed login is answered with 58 after a delay that grows, and ends the connection. The answer and the time it takes
 //! do not tell whether the user exists.
@@ -30,7 +31,7 @@ use crate::server::caller::{Caller, Principal};
 use crate::server::connection::{Connection, Handled};
 use crate::server::pending::Pending;
 use crate::shard::Shard;
-use crate::shard::listener::Listener;
+use crate::shard::listener::{Dialect, Listener};
 use crate::shard::metrics::{Count, Stage};
 
 /// The largest request before a login. With its length it fits the connection's own buffer, so strangers reserve none of the memory
@@ -45,6 +46,8 @@ pub(crate) struct Login {
     /// Until then requests are served.
     until: Cell<Option<Nanos>>,
     step: RefCell<Step>,
+    /// Whether the next frame is a message of the mechanism, and no request.
+    is_bare: Cell<bool>,
     /// By what the client is logged in. Another login over the same connection must be by the same.
     held: RefCell<Option<Held>>,
 }
@@ -84,7 +87,12 @@ enum Outcome {
 impl Login {
     /// Nobody has said anything.
     pub(crate) fn new() -> Self {
-        Self { until: Cell::new(None), step: RefCell::new(Step::Choose), held: RefCell::default() }
+        Self {
+            until: Cell::new(None),
+            step: RefCell::new(Step::Choose),
+            is_bare: Cell::new(false),
+            held: RefCell::default(),
+        }
     }
 
     /// Whether a request that comes now is about the login, or must not be served without one: then it is for [`handle`].
@@ -95,6 +103,11 @@ impl Login {
             Api::ApiVersions if self.is_stranger() => !matches!(*self.step.borrow(), Step::Choose),
             _ => !self.holds(now),
         }
+    }
+
+    /// Whether the next frame is for [`handle_bare`].
+    pub(crate) fn is_bare(&self) -> bool {
+        self.is_bare.get()
     }
 
     /// Whether the client is logged in.
@@ -170,21 +183,10 @@ impl<'a> Message<'a> {
         Ok(T::decode(&mut Reader::request(self.body), self.version)?)
     }
 
-    fn listener(&self) -> Rc<Listener> {
-        Rc::clone(&self.connection.caller().listener)
-    }
-
     fn reply<'r, T: Wire<'r>>(&self, response: &T, is_last: bool) -> Result<Reply, Broken> {
         let mut body = Vec::new();
         response.encode(&mut body, self.version)?;
         Ok(Reply { body, is_last })
-    }
-
-    /// That the login has failed.
-    fn refuse(&self, error_code: ErrorCode, reason: &str) -> Result<Reply, Broken> {
-        let error_message = Some(reason);
-        let body = SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
-        self.reply(&body, true)
     }
 }
 
@@ -207,20 +209,24 @@ pub(crate) async fn handle(login: &Login, message: &Message<'_>) -> Result<Reply
 /// SaslHandshake: the client names its mechanism.
 fn choose(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
     let body = message.decode::<SaslHandshakeRequest<'_>>()?;
-    let listener = message.listener();
+    let listener = Rc::clone(&message.connection.caller().listener);
     let known = &listener.mechanisms;
     let mechanisms = known.iter().map(|mechanism| mechanism.name()).collect();
     let chosen = known.iter().find(|mechanism| mechanism.name() == body.mechanism);
     let held = login.held.borrow();
     let is_other =
         |mechanism: Mechanism| held.as_ref().is_some_and(|held| held.mechanism != mechanism);
+    let is_bare = message.version.number == 0;
     let error_code = match chosen {
-        // What follows version 0 would be no requests. Clients of today send version 1.
-        _ if message.version.number == 0 => ErrorCode::UnsupportedVersion,
+        // Bare messages have no place in native frames, nor between the answers to requests that are under way.
+        _ if is_bare && (listener.dialect != Dialect::Kafka || !login.is_stranger()) => {
+            ErrorCode::UnsupportedVersion
+        }
         None => ErrorCode::UnsupportedSaslMechanism,
         Some(mechanism) if is_other(*mechanism) => ErrorCode::IllegalSaslState,
         Some(mechanism) => {
             *login.step.borrow_mut() = Step::Begin(*mechanism);
+            login.is_bare.set(is_bare);
             ErrorCode::None
         }
     };
@@ -230,20 +236,57 @@ fn choose(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
 /// SaslAuthenticate: one message of the mechanism.
 async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
     let body = message.decode::<SaslAuthenticateRequest<'_>>()?;
-    let connection = message.connection;
-    let (shard, listener) = (&connection.shard, message.listener());
+    match exchange(login, message.connection, body.auth_bytes).await {
+        Ok((answer, lifetime)) => {
+            let millis = |it: Duration| i64::try_from(it.as_millis()).unwrap_or(i64::MAX);
+            let body = SaslAuthenticateResponse {
+                auth_bytes: &answer,
+                session_lifetime_ms: lifetime.map_or(0, millis),
+                ..Default::default()
+            };
+            message.reply(&body, false)
+        }
+        Err((error_code, reason)) => {
+            let error_message = Some(reason);
+            let body = SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
+            message.reply(&body, true)
+        }
+    }
+}
+
+/// Takes a bare message of the mechanism. There are no words for a failure: the connection ends, as in Kafka.
+pub(crate) async fn handle_bare(login: &Login, connection: &Connection, said: &[u8]) -> Handled {
+    let Ok((answer, _)) = exchange(login, connection, said).await else {
+        return Handled::Close("the login has failed");
+    };
+    login.is_bare.set(login.is_stranger());
+    let length = u32::try_from(answer.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let answer = Answer::new([&length[..], &answer].concat());
+    Handled::Owe(Pending::Ready(answer), Stage::OtherTotal)
+}
+
+/// Takes one message of the mechanism. Gives the answer to it and, if that completes the login, for how long that holds.
+///
+/// # Errors
+/// What the client is told before its connection ends.
+async fn exchange(
+    login: &Login,
+    connection: &Connection,
+    said: &[u8],
+) -> Result<(Vec<u8>, Option<Duration>), (ErrorCode, &'static str)> {
+    let (shard, listener) = (&connection.shard, Rc::clone(&connection.caller().listener));
     let began = shard.world.now();
     let step = login.step.replace(Step::Choose);
     let outcome = match step {
         Step::Choose => {
             let reason = "SaslAuthenticate request received before SaslHandshake";
-            return message.refuse(ErrorCode::IllegalSaslState, reason);
+            return Err((ErrorCode::IllegalSaslState, reason));
         }
-        Step::Begin(Mechanism::Plain) => by_password(shard, body.auth_bytes).await,
-        Step::Begin(Mechanism::OauthBearer) => by_token(shard, login, &listener, body.auth_bytes),
-        Step::Resign => return message.refuse(ErrorCode::SaslAuthenticationFailed, FAILED),
-        Step::Begin(mechanism) => begin_scram(shard, login, mechanism, body.auth_bytes),
-        Step::Prove(mechanism, server) => prove(mechanism, *server, body.auth_bytes),
+        Step::Begin(Mechanism::Plain) => by_password(shard, said).await,
+        Step::Begin(Mechanism::OauthBearer) => by_token(shard, login, &listener, said),
+        Step::Resign => return Err((ErrorCode::SaslAuthenticationFailed, FAILED)),
+        Step::Begin(mechanism) => begin_scram(shard, login, mechanism, said),
+        Step::Prove(mechanism, server) => prove(mechanism, *server, said),
     };
     let peer = connection.peer;
     if let Outcome::Done(held, _) = &outcome
@@ -261,19 +304,9 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
         outcome => outcome,
     };
     match outcome {
-        Outcome::GoesOn(answer) => {
-            let body = SaslAuthenticateResponse { auth_bytes: &answer, ..Default::default() };
-            message.reply(&body, false)
-        }
+        Outcome::GoesOn(answer) => Ok((answer, None)),
         Outcome::Done(held, answer) => {
             let lifetime = [shard.config.reauth_max(), held.lasts].into_iter().flatten().min();
-            let body = SaslAuthenticateResponse {
-                auth_bytes: &answer,
-                session_lifetime_ms: lifetime
-                    .map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX)),
-                ..Default::default()
-            };
-            let reply = message.reply(&body, false)?;
             shard.metrics.add(Count::LoggedIn, 1);
             audit::logged_in(shard, peer, &held.user, held.mechanism.name());
             let lasts = lifetime.unwrap_or(Duration::MAX);
@@ -282,17 +315,15 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
             let connected = connection.caller().connected;
             connection.admit(Caller::new(principal, (peer, connected), listener));
             *login.held.borrow_mut() = Some(held);
-            Ok(reply)
+            Ok((answer, lifetime))
         }
         Outcome::Failed(user, reason) => {
             audit::login_failed(shard, peer, &user, &reason);
             pay_for_failure(shard, (peer.ip(), &user), began).await;
             if matches!(*login.step.borrow(), Step::Resign) {
-                let body =
-                    SaslAuthenticateResponse { auth_bytes: token::REFUSAL, ..Default::default() };
-                return message.reply(&body, false);
+                return Ok((token::REFUSAL.to_vec(), None));
             }
-            message.refuse(ErrorCode::SaslAuthenticationFailed, FAILED)
+            Err((ErrorCode::SaslAuthenticationFailed, FAILED))
         }
     }
 }

@@ -52,7 +52,9 @@ func runLogins(client string) {
 		case "franz-go":
 			err = franzLogin(t)
 		case "sarama":
-			err = saramaLogin(t)
+			err = saramaLogin(t, sarama.SASLHandshakeV1)
+		case "sarama-sasl-v0":
+			err = saramaLogin(t, sarama.SASLHandshakeV0)
 		}
 		if err == nil {
 			fmt.Println("ok")
@@ -133,8 +135,10 @@ func (b bearer) Token() (*sarama.AccessToken, error) {
 	return &sarama.AccessToken{Token: string(b)}, nil
 }
 
-func saramaLogin(t loginTask) error {
+func saramaLogin(t loginTask, handshake int16) error {
 	config := saramaConfig()
+	config.Net.SASL.Version = handshake
+	config.ApiVersionsRequest = config.ApiVersionsRequest && handshake > sarama.SASLHandshakeV0
 	config.Metadata.Retry.Max = 0
 	config.Producer.Retry.Max = 0
 	config.Producer.Return.Successes = true

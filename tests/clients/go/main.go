@@ -8,7 +8,7 @@
 //	clients member franz-go|sarama BOOTSTRAP GROUP TOPIC
 //	clients share franz-go BOOTSTRAP GROUP TOPIC
 //	clients sender franz-go|sarama BOOTSTRAP
-//	clients logins franz-go|sarama
+//	clients logins franz-go|sarama|sarama-sasl-v0
 //	clients reader BOOTSTRAP TOPIC RACK
 //	clients transfer franz-go copy BOOTSTRAP ID FROM TO
 //	clients transfer franz-go read BOOTSTRAP TOPIC

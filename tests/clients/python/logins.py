@@ -1,10 +1,11 @@
-"""Python clients that log in: logins.py confluent-kafka|kafka-python
+"""Python clients that log in: logins.py confluent-kafka|kafka-python|kcat
 
 For each line on standard input, a JSON object that says where and as whom, one record is sent; the answer is "ok", or
 "E reason".
 """
 
 import json
+import subprocess
 import sys
 import time
 
@@ -75,7 +76,25 @@ def kafka_python(task):
         producer.close(timeout=1)
 
 
-CLIENTS = {"confluent-kafka": confluent, "kafka-python": kafka_python}
+def kcat(task):
+    """With the librdkafka of the distribution, which is years older than confluent-kafka's."""
+    names = {
+        "protocol": "security.protocol",
+        "ca": "ssl.ca.location",
+        "certificate": "ssl.certificate.location",
+        "key": "ssl.key.location",
+        "mechanism": "sasl.mechanism",
+        "user": "sasl.username",
+        "password": "sasl.password",
+    }
+    command = ["kcat", "-P", "-b", task["bootstrap"], "-t", task["topic"], "-X", f"message.timeout.ms={PATIENCE_S * 1000}"]
+    command += [f"-X{name}={task[key]}" for key, name in names.items() if task.get(key)]
+    done = subprocess.run(command, input=task["value"], text=True, capture_output=True)
+    if done.returncode:
+        raise RuntimeError(done.stderr)
+
+
+CLIENTS = {"confluent-kafka": confluent, "kafka-python": kafka_python, "kcat": kcat}
 
 for line in sys.stdin:
     try:
