@@ -63,6 +63,8 @@ pub enum Cap {
     Tags,
     /// Bytes of one string.
     StringBytes,
+    /// Topics and partitions times the longest text before them, see [`REPEATED_BYTES_MAX`].
+    RepeatedBytes,
     /// Items of all other arrays together.
     #[default]
     Items,
@@ -76,6 +78,7 @@ impl std::fmt::Display for Cap {
             Self::Groups => "groups",
             Self::Tags => "tagged fields",
             Self::StringBytes => "bytes of text",
+            Self::RepeatedBytes => "topics or partitions for so long a name",
             Self::Items => "array items",
         })
     }
@@ -128,6 +131,10 @@ const ROOMY_PER_BYTE: usize = 32;
 /// So many of a message's bytes may be of that kind.
 const ROOMY_BYTES_MAX: usize = 1 << 20;
 
+/// A name stands once in a request, but is looked up, and may be copied, for each topic or partition that follows. This is more than
+/// the longest name of a topic takes for as many partitions as there may be.
+pub const REPEATED_BYTES_MAX: usize = 64 << 20;
+
 /// A cursor over borrowed bytes. Reading never copies and never panics, and all that it allocates for arrays is taken
 /// from a budget of [`ALLOCATED_BASE`] plus [`ALLOCATED_PER_BYTE`] times the input.
 #[derive(Debug, Clone)]
@@ -139,18 +146,28 @@ pub struct Reader<'a> {
     left: Limits,
     /// What the next array counts as.
     next_cap: Cap,
+    /// The longest text so far, and what is left of [`REPEATED_BYTES_MAX`].
+    text_bytes_max: usize,
+    repeated_bytes: usize,
 }
 
 impl<'a> Reader<'a> {
     /// Starts at the first byte.
     pub const fn new(bytes: &'a [u8], limits: Limits) -> Self {
         let budget = bytes.len().saturating_mul(ALLOCATED_PER_BYTE).saturating_add(ALLOCATED_BASE);
-        Self { rest: bytes, budget, left: limits, next_cap: Cap::Items }
+        Self {
+            rest: bytes,
+            budget,
+            left: limits,
+            next_cap: Cap::Items,
+            text_bytes_max: 0,
+            repeated_bytes: usize::MAX,
+        }
     }
 
-    /// Reads what a client sent, within [`Limits::REQUEST`].
+    /// Reads what a client sent, within [`Limits::REQUEST`] and [`REPEATED_BYTES_MAX`].
     pub const fn request(bytes: &'a [u8]) -> Self {
-        Self::new(bytes, Limits::REQUEST)
+        Self { repeated_bytes: REPEATED_BYTES_MAX, ..Self::new(bytes, Limits::REQUEST) }
     }
 
     /// Reads what a broker answered, within [`Limits::RESPONSE`].
@@ -227,6 +244,7 @@ impl<'a> Reader<'a> {
         if bytes > self.left.string_bytes as usize {
             return Err(DecodeError::OverCap(Cap::StringBytes));
         }
+        self.text_bytes_max = self.text_bytes_max.max(bytes);
         match std::str::from_utf8(self.take(bytes)?) {
             Ok(text) => Ok(text),
             Err(_) => Err(DecodeError::BadText),
@@ -255,10 +273,14 @@ impl<'a> Reader<'a> {
             Cap::Topics => &mut self.left.topics,
             Cap::Partitions => &mut self.left.partitions,
             Cap::Groups => &mut self.left.groups,
-            Cap::Tags | Cap::StringBytes | Cap::Items => &mut self.left.items,
+            Cap::Tags | Cap::StringBytes | Cap::RepeatedBytes | Cap::Items => &mut self.left.items,
         };
         let claimed = u32::try_from(count).ok().and_then(|count| left.checked_sub(count));
         *left = claimed.ok_or(DecodeError::OverCap(cap))?;
+        if matches!(cap, Cap::Topics | Cap::Partitions) {
+            let left = self.repeated_bytes.checked_sub(count.saturating_mul(self.text_bytes_max));
+            self.repeated_bytes = left.ok_or(DecodeError::OverCap(Cap::RepeatedBytes))?;
+        }
         let memory_bytes = count.saturating_mul(item_memory_bytes);
         self.budget = self.budget.checked_sub(memory_bytes).ok_or(DecodeError::OverBudget)?;
         Ok(())

@@ -102,3 +102,19 @@ fn a_tag_section_that_lies_is_refused() {
     many[0] = 64;
     assert_eq!(Reader::request(&many).tags(|_, _| Ok(false)), Ok(()));
 }
+
+#[test]
+fn a_long_name_has_few_partitions() {
+    let bytes = vec![b'x'; 200_000];
+    let claim = |mut from: Reader<'_>, name_bytes, partitions| {
+        from.text(name_bytes)?;
+        from.cap_next(Cap::Partitions);
+        from.claim(partitions, 1, 0)
+    };
+    let too_many = Err(DecodeError::OverCap(Cap::RepeatedBytes));
+    assert_eq!(claim(Reader::request(&bytes), 249, 100_000), Ok(()));
+    assert_eq!(claim(Reader::request(&bytes), 16_384, 4_096), Ok(()));
+    assert_eq!(claim(Reader::request(&bytes), 16_384, 4_097), too_many);
+    // What is in a log has been let in.
+    assert_eq!(claim(Reader::new(&bytes, Limits::REQUEST), 16_384, 4_097), Ok(()));
+}

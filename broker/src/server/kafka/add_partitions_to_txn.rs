@@ -50,7 +50,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         let each = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |_| topic));
         (!refused.is_empty()).then(|| each.map(code).collect())
     } else {
-        Some(vec![ErrorCode::TransactionalIdAuthorizationFailed; named(topics).len()])
+        Some(vec![ErrorCode::TransactionalIdAuthorizationFailed; partition_count(topics)])
     };
     match refused {
         Some(codes) => request.answer(&AddPartitionsToTxnResponse {
@@ -96,7 +96,7 @@ pub(in crate::server) async fn respond<'a>(
                 Err(ErrorCode::ProducerFenced) if version < 2 => ErrorCode::InvalidProducerEpoch,
                 added => added.err().unwrap_or(ErrorCode::None),
             };
-            vec![code; named(topics).len()]
+            vec![code; partition_count(topics)]
         }
     };
     AddPartitionsToTxnResponse {
@@ -112,11 +112,10 @@ async fn of_broker<'a>(
 ) -> Vec<AddPartitionsToTxnTopicResult<'a>> {
     let topics = &transaction.topics;
     let producer = Producer { id: transaction.producer_id, epoch: transaction.producer_epoch };
-    let (id, partitions) = (transaction.transactional_id, named(topics));
-    let count = partitions.len();
+    let (id, count) = (transaction.transactional_id, partition_count(topics));
     let code = |outcome: Result<(), ErrorCode>| outcome.err().unwrap_or(ErrorCode::None);
     let codes = if transaction.verify_only {
-        match transactions::verify(shard, id, producer, partitions).await {
+        match transactions::verify(shard, id, producer, named(topics)).await {
             Ok(found) => found.into_iter().map(|is_there| code(belongs(is_there))).collect(),
             Err(refusal) => vec![refusal; count],
         }
@@ -124,10 +123,14 @@ async fn of_broker<'a>(
         codes
     } else {
         let joining = Joining { producer, version: EPOCH_EACH, connected: Nanos::ZERO };
-        let added = transactions::add(shard, id, joining, partitions, false).await;
+        let added = transactions::add(shard, id, joining, named(topics), false).await;
         vec![code(added.map(drop)); count]
     };
     results(topics, codes)
+}
+
+fn partition_count(topics: &[AddPartitionsToTxnTopic<'_>]) -> usize {
+    topics.iter().map(|topic| topic.partitions.len()).sum()
 }
 
 fn named(topics: &[AddPartitionsToTxnTopic<'_>]) -> Vec<(String, i32)> {
