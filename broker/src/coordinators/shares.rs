@@ -9,7 +9,8 @@
 //!                                               keeper ─▶ states: `__share_group_state`, on the state engine
 //! ```
 //! The core that owns a partition also owns what its groups know of it, so nothing is locked. A partition that no member
-//! reads costs nothing: its window is made when the first one asks, and forgotten when the last one has left.
+//! reads costs nothing: its window is made when the first one asks, and forgotten when the last one has left and no
+//! record rests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -210,7 +211,13 @@ pub(crate) async fn forget(
     partitions: &[TopicPartition],
 ) -> Result<(), ErrorCode> {
     for partition in partitions {
-        keeper::forget(shard, &Key { group: Arc::from(group), partition: *partition }).await?;
+        let key = Key { group: Arc::from(group), partition: *partition };
+        match keeper::forget(shard, &key).await {
+            // States go with their topics.
+            Err(ErrorCode::UnknownTopicId)
+                if shard.view.image().topic(partition.topic).is_none() => {}
+            forgotten => forgotten?,
+        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use protocol::metadata::image::{ApplyError, Partition};
 use protocol::metadata::record::{BrokerState, Endpoint};
 use protocol::metadata::{Changes, Image, Record};
 use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
+use runtime::sync::Notify;
 use runtime::{Map, Nanos, ShardId};
 
 /// Who this broker is, as clients are told.
@@ -52,6 +53,7 @@ impl Next {
 #[derive(Default)]
 pub(crate) struct View {
     image: RefCell<Rc<Image>>,
+    advanced: Notify,
     homes: RefCell<Map<TopicPartition, ShardId>>,
     is_cut_off: Cell<bool>,
     has_quotas: Cell<bool>,
@@ -102,7 +104,13 @@ impl View {
                 BrokerState::Leaving | BrokerState::Fenced => silent.remove(id),
             };
         }
+        self.advanced.notify_all();
         Ok(changes)
+    }
+
+    /// Waits for the next image.
+    pub(crate) async fn until_advanced(&self) {
+        self.advanced.notified().await;
     }
 
     /// When this broker heard that another one is fenced; `None` if that one has stopped as it should, or long ago.

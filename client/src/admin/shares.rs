@@ -31,7 +31,7 @@ impl Admin {
     /// How far a share group has come, by topic and partition.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`crate::ErrorCode::GroupIdNotFound`] if there is no such share group.
+    /// [`ClientError::Refused`]. A group that is not there has no offsets.
     pub async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
         let ask = async || self.home(group).await?.share_offsets(group).await;
         let mut offsets = self.while_loading(ask).await?;

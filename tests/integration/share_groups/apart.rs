@@ -8,7 +8,7 @@ use tests::layout::Partition;
 use tests::wire::Wire;
 
 use super::extras::letters;
-use super::offsets::progress;
+use super::offsets::{self, progress};
 use super::*;
 use crate::fixture::{end_cluster, start_cluster};
 
@@ -91,6 +91,73 @@ fn a_queue_that_is_away_holds_nobody_up_and_gets_its_letters_later() {
     while progress(&mut client) != Ok((505, 0)) {
         assert!(Instant::now() < deadline, "{:?}", progress(&mut client));
     }
+    end_cluster(cluster);
+}
+
+#[test]
+fn a_queue_that_stays_away_does_not_fill_the_window_for_good() {
+    // It waits for the half minute in which the first letter is tried.
+    if std::env::var_os("CORELOG_QUICK").is_some() {
+        return;
+    }
+    let Some((mut cluster, [mut client, _])) = two("letters-pile", "dlq.t") else { return };
+    let earliest = ("share.auto.offset.reset", "earliest");
+    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
+    // Every other one is rejected: more than a window can remember.
+    const RECORDS: i64 = 12_000;
+    (0..RECORDS / 500).for_each(|_| produce(&mut client, 500));
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    cluster.brokers[1].kill().unwrap();
+    let (deadline, mut next) = (Instant::now() + 3 * PATIENCE, 0);
+    one.wait_ms = 500;
+    while next < RECORDS {
+        assert!(Instant::now() < deadline, "the group stands at {next}");
+        for (first, last, _) in one.fetch(500) {
+            let say = |at: i64| (at, at, if at % 2 == 0 { REJECT } else { ACCEPT });
+            assert_eq!(one.acknowledge(&Vec::from_iter((first..=last).map(say))), ErrorCode::None);
+            next = last + 1;
+        }
+    }
+    // No more were given up than had to be, and those are counted.
+    cluster.brokers[1].start().unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    while progress(&mut client) != Ok((RECORDS, 0)) {
+        assert!(Instant::now() < deadline, "{:?}", progress(&mut client));
+    }
+    let metric = |name| cluster.brokers[0].plan.metric(name).unwrap();
+    let copied = metric("corelog_share_dead_letters_total");
+    let lost = metric("corelog_share_dead_letters_failed_total");
+    assert!(copied >= 1_500.0 && copied + lost == 6_000.0, "{copied} copied, {lost} lost");
+    end_cluster(cluster);
+}
+
+#[test]
+fn a_group_can_be_deleted_after_a_topic_that_it_has_read() {
+    let Some((cluster, [mut client, _])) = two("topic-first", STATES) else { return };
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.fetch(5), []);
+    offsets::leave(&mut one);
+    cluster.corelog(&["topic", "delete", "t"]).unwrap();
+    crate::retention::until("the state goes", || {
+        cluster.brokers[1].plan.metric("corelog_share_states").unwrap() == 0.0
+    });
+    assert_eq!(offsets::delete(&mut client), ErrorCode::None);
+    end_cluster(cluster);
+}
+
+#[test]
+fn acknowledgements_count_though_the_keeper_of_the_state_stands_still() {
+    let Some((mut cluster, [mut client, _])) = two("keeper-still", "") else { return };
+    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    produce(&mut client, 10);
+    cluster.prefer(PATIENCE, |it| if it.topic == STATES { vec![2, 1] } else { vec![1] }).unwrap();
+    cluster.await_layout(PATIENCE, |it| it.in_sync.len() == it.replicas.len()).unwrap();
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.wait_for_some(10), [(0, 9, 1)]);
+    cluster.brokers[1].pause().unwrap();
+    let told = one.acknowledge(&[(0, 9, ACCEPT)]);
+    cluster.brokers[1].resume().unwrap();
+    assert_eq!(told, ErrorCode::None);
     end_cluster(cluster);
 }
 

@@ -88,7 +88,14 @@ fn what_compaction_takes_away_holds_nobody_up() {
         ("min.cleanable.dirty.ratio", "0.01"),
     ];
     assert_eq!(client.create("t", 1, &compacted), ErrorCode::None);
-    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    let allowed = [("errors.deadletterqueue.group.enable", "true")];
+    assert_eq!(client.create("dlq.t", 1, &allowed), ErrorCode::None);
+    let settings = [
+        ("share.auto.offset.reset", "earliest"),
+        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    set(&mut client, &settings);
     let batch = |count: i64, key: &str, value: &[u8]| {
         let mut batch = BatchBuilder::new(Compression::None);
         for _ in 0..count {
@@ -115,8 +122,12 @@ fn what_compaction_takes_away_holds_nobody_up() {
         assert!(Instant::now() < deadline, "nothing is compacted");
     }
     // What it has in flight is not there any more, and neither is most of what was given back.
-    assert_eq!(one.acknowledge(&[(0, 3, RELEASE)]), ErrorCode::None);
+    assert_eq!(one.acknowledge(&[(0, 2, RELEASE), (3, 3, REJECT)]), ErrorCode::None);
     finish(&mut client, &mut two, 14);
+    let (_, value, headers) = letters(&mut client, "dlq.t", 1).remove(0);
+    let has = |header: &str| headers.iter().any(|it| it == header);
+    let says_so = has("__dlq.errors.offset=3") && has("__dlq.errors.value.omitted=true");
+    assert!(value.is_none() && says_so, "{headers:?}");
 }
 
 #[test]

@@ -282,6 +282,47 @@ fn records_rest_and_wait_for_their_time() {
 }
 
 #[test]
+fn a_record_rests_though_its_only_member_is_gone() {
+    if is_foreign() {
+        return;
+    }
+    let (server, mut client) = begin(&[("share.redelivery.delay.ms", "1500")]);
+    produce(&mut client, 1);
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.fetch(9), [(0, 0, 1)]);
+    let began = Instant::now();
+    assert_eq!(one.acknowledge_as(-1, &[(0, 0, RELEASE)]), ErrorCode::None);
+    let mut two = Member::join(&server, "two");
+    assert_eq!(two.wait_for_some(9), [(0, 0, 2)]);
+    assert!(began.elapsed() >= Duration::from_millis(1_450), "{:?}", began.elapsed());
+    // When the rest is over and nobody has come, the partition costs nothing again.
+    assert_eq!(two.acknowledge_as(-1, &[(0, 0, RELEASE)]), ErrorCode::None);
+    crate::retention::until("the window is forgotten", || {
+        server.plan.metric("corelog_share_partitions").unwrap() == 0.0
+    });
+}
+
+#[test]
+fn scattered_rejections_go_to_the_queue_together() {
+    if is_foreign() {
+        return;
+    }
+    let (server, mut client) = begin(&[("errors.deadletterqueue.topic.name", "dlq.t")]);
+    let allowed = [("errors.deadletterqueue.group.enable", "true")];
+    assert_eq!(client.create("dlq.t", 1, &allowed), ErrorCode::None);
+    produce(&mut client, 1_200);
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.fetch(1_200), [(0, 1_199, 1)]);
+    let groups = || server.plan.metric("corelog_journal_groups_total").unwrap();
+    let before = groups();
+    let say = |at: i64| (at, at, if at % 2 == 0 { REJECT } else { ACCEPT });
+    assert_eq!(one.acknowledge(&Vec::from_iter((0..1_200).map(say))), ErrorCode::None);
+    let offsets = letters(&mut client, "dlq.t", 600).into_iter().map(|mut it| it.2.remove(2));
+    assert!(offsets.eq((0..1_200).step_by(2).map(|at| format!("__dlq.errors.offset={at}"))));
+    assert!(groups() - before < 60.0, "{} durable writes for 600 letters", groups() - before);
+}
+
+#[test]
 fn a_record_that_waits_for_long_stops_no_others() {
     if is_foreign() {
         return;

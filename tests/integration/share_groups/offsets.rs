@@ -18,6 +18,9 @@ use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse};
 
 use super::*;
 
+/// What a group that is not there, or has never read, is taken to tell.
+const NOTHING: (i64, i64) = (-1, -1);
+
 /// Start and lag of the group in `t`.
 pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
     let groups = vec![ShareOffsetsGroup { group_id: "g", topics: None }];
@@ -28,7 +31,8 @@ pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
     if group.error_code.is_error() {
         return Err(group.error_code);
     }
-    let partition = &group.topics[0].partitions[0];
+    let Some(topic) = group.topics.first() else { return Ok(NOTHING) };
+    let partition = &topic.partitions[0];
     assert_eq!(partition.error_code, ErrorCode::None);
     Ok((partition.start_offset, partition.lag))
 }
@@ -53,7 +57,7 @@ fn forget(client: &mut Client) -> ErrorCode {
     body.responses.first().map_or(body.error_code, |topic| topic.error_code)
 }
 
-fn delete(client: &mut Client) -> ErrorCode {
+pub(super) fn delete(client: &mut Client) -> ErrorCode {
     let request = DeleteGroupsRequest { groups_names: vec!["g"] };
     let answer = client.ask(Api::DeleteGroups, 2, &request);
     answer.read::<DeleteGroupsResponse<'_>>().results[0].error_code
@@ -81,7 +85,7 @@ fn offsets_are_told_and_set_while_nobody_reads() {
     let (server, mut client) = begin(&[]);
     produce(&mut client, 10);
     find_home(&mut client, "g");
-    assert_eq!(progress(&mut client), Err(ErrorCode::GroupIdNotFound));
+    assert_eq!(progress(&mut client), Ok(NOTHING));
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(10), [(0, 9, 1)]);
     assert_eq!(one.acknowledge(&[(0, 3, ACCEPT), (6, 6, ACCEPT)]), ErrorCode::None);
@@ -109,7 +113,8 @@ fn offsets_are_told_and_set_while_nobody_reads() {
     leave(&mut three);
 
     assert_eq!(delete(&mut client), ErrorCode::None);
-    assert_eq!(progress(&mut client), Err(ErrorCode::GroupIdNotFound));
+    assert_eq!(progress(&mut client), Ok(NOTHING));
+    assert_eq!(delete(&mut client), ErrorCode::GroupIdNotFound);
     let mut four = Member::join(&server, "four");
     assert_eq!(four.wait_for_some(10), [(0, 9, 1)]);
 }
@@ -130,7 +135,7 @@ fn a_group_that_is_not_there_begins_where_it_is_told_to() {
     let body = answer.read::<AlterShareGroupOffsetsResponse<'_>>();
     let code = body.responses[0].partitions[0].error_code;
     assert_eq!((body.error_code, code), (ErrorCode::None, ErrorCode::UnknownTopicOrPartition));
-    assert_eq!(progress(&mut client), Err(ErrorCode::GroupIdNotFound), "that makes no group");
+    assert_eq!(delete(&mut client), ErrorCode::GroupIdNotFound, "that makes no group");
 
     assert_eq!(go_on_from(&mut client, 4), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((4, 6)));

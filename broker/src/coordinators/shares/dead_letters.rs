@@ -4,17 +4,19 @@
 //! The queue must exist, allow it, and begin with the broker's prefix, as in Kafka; if the broker may, it makes one that does not
 //! exist. Unlike there,
 //!
-//! * a queue that cannot be written to holds up nobody else of the group, however long that takes;
+//! * a queue that cannot be written to holds up nobody else of the group, unless thousands of letters wait in its first half minute;
 //! * a queue has room for the headers that are added; a record that is too large all the same is compressed, or at last arrives
 //!   without its value, and takes no other along;
 //! * a record's own headers are kept, and with them where it came from first if it is given up again.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_lite::future::or;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::records::{Header, Record};
@@ -42,6 +44,7 @@ const LETTERS_MAX: i64 = 500;
 const BATCH_BYTES: usize = 256 * 1024;
 
 const REJECTED: &str = "Offset rejected by client.";
+const EXCEEDED: &str = "Offset delivery count exceeded the threshold.";
 
 /// What a group wants done with records that it gives up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,52 +129,71 @@ async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
 pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
     // It must be known for sure that they are given up.
     while share.until_written().await.is_ok() && !shard.is_stopping() {
-        let dead = share.look(Window::dead).unwrap_or_default();
+        let mut dead = VecDeque::from(share.look(Window::dead).unwrap_or_default());
         if dead.is_empty() {
             return;
         }
-        for one in dead {
-            copy(shard, share, one).await;
+        while let Some(first) = dead.front().map(|it| it.first) {
+            let done = copy(shard, share, first, &mut dead).await;
             // Else whoever leads the partition next copies it.
-            if shard.is_stopping()
-                || share.with(shard, |window| window.archived(one.first, one.last)).is_err()
-            {
+            if shard.is_stopping() || share.with(shard, |window| window.archived(&done)).is_err() {
                 return;
             }
         }
     }
 }
 
-/// Copies records that were given up together, or says why that cannot be.
-async fn copy(shard: &Rc<Shard>, share: &Rc<SharePartition>, dead: Dead) {
-    let mut offset = dead.first;
-    while offset <= dead.last && !shard.is_stopping() {
-        let Some(wanted) = share.settings(shard).dead_letters.clone() else { return };
-        let source = if wanted.copies { source(shard, share, offset).await } else { None };
-        // Behind what retention has taken there may be records again.
-        let gone = share.partition.log.log_start_offset().get() - offset;
-        let most = offset + if gone > 0 { gone.min(LETTERS_MAX) } else { LETTERS_MAX } - 1;
-        let last = dead.last.min(source.as_ref().map_or(most, |source| source.last)).max(offset);
-        let post = Post { shard, share, dead: &dead, queue: &wanted.topic };
-        match &source {
-            // What compaction has taken meanwhile is gone.
-            Some(source) => {
-                let wanted = source.records().filter(|it| (offset..=last).contains(&it.offset));
-                post.send_all(wanted.map(|record| (record.offset, Some(record)))).await;
+/// Copies some of the records that were given up, from `first` on, or says why that cannot be. Takes them from `dead` and gives them.
+async fn copy(
+    shard: &Rc<Shard>,
+    share: &SharePartition,
+    first: i64,
+    dead: &mut VecDeque<Dead>,
+) -> Vec<Dead> {
+    let Some(wanted) = share.settings(shard).dead_letters.clone() else {
+        return dead.drain(..).collect();
+    };
+    let source = if wanted.copies { source(shard, share, first).await } else { None };
+    let log_start = share.partition.log.log_start_offset().get();
+    let last = match &source {
+        Some(source) => source.last.max(first),
+        None if !wanted.copies => i64::MAX,
+        // Behind what retention has taken, or what cannot be read, there may be records again.
+        None if first < log_start => log_start - 1,
+        None => dead.front().map_or(first, |it| it.last),
+    };
+    let taken = take(dead, last);
+    let mut records = source.iter().flat_map(Unpacked::records).peekable();
+    let mut letters = Vec::new();
+    for dead in &taken {
+        for offset in dead.first..=dead.last {
+            while records.next_if(|it| it.offset < offset).is_some() {}
+            let record = records.next_if(|it| it.offset == offset);
+            // Compaction leaves gaps among what nobody came to. What a member has rejected was a record.
+            if record.is_some() || source.is_none() || dead.reason == Reason::Rejected {
+                letters.push(Letter { offset, dead, record });
             }
-            None if shard.is_stopping() => {}
-            None if wanted.copies => {
-                let letters: Vec<_> = (offset..=last).map(|offset| (offset, None)).collect();
-                if !post.send(&letters, Form::WithoutValue).await {
-                    for alone in letters.chunks(1) {
-                        post.send(alone, Form::WithoutValue).await;
-                    }
-                }
-            }
-            None => post.send_all((offset..=last).map(|offset| (offset, None))).await,
         }
-        offset = last + 1;
     }
+    let post = Post { shard, share, queue: &wanted.topic };
+    for alike in letters.chunk_by(|one, next| one.record.is_some() == next.record.is_some()) {
+        let is_gone = wanted.copies && alike[0].record.is_none();
+        post.send_all(alike, if is_gone { &Form::ALL[2..] } else { &Form::ALL }).await;
+    }
+    taken
+}
+
+/// Takes what lies at the front, up to the offset `last`, and no more than go into one batch of letters.
+fn take(dead: &mut VecDeque<Dead>, last: i64) -> Vec<Dead> {
+    let (mut taken, mut room) = (Vec::new(), LETTERS_MAX);
+    while let Some(front) = dead.front_mut().filter(|it| it.first <= last && room > 0) {
+        let part = Dead { last: front.last.min(last).min(front.first + room - 1), ..*front };
+        room -= part.last - part.first + 1;
+        front.first = part.last + 1;
+        dead.pop_front_if(|it| it.first > it.last);
+        taken.push(part);
+    }
+    taken
 }
 
 /// Writes a batch to the queue, patiently.
@@ -199,14 +221,18 @@ async fn deliver(
                 return Err(ErrorCode::InvalidTopicException);
             }
         };
-        match written {
-            Err(code) if code.retriable() && tries < TRIES_MAX && !shard.is_stopping() => {
-                tries += 1;
-                let _either_way = shard.world.timeout(pause, shard.until_stopping()).await;
-                pause = (pause * 2).min(AGAIN_MAX);
-            }
-            written => return written,
+        // Letters wait for their turn as long as there is room for them. When there is none, and patience has not helped the
+        // ones before, the group comes first.
+        let is_urgent = |window: &Window| share.queue_is_away.get() && window.is_crowded();
+        let is_away = written.is_err_and(ErrorCode::retriable);
+        let may_wait = tries < TRIES_MAX && share.look(is_urgent) != Some(true);
+        if !is_away || !may_wait || shard.is_stopping() {
+            share.queue_is_away.set(is_away);
+            return written;
         }
+        let cut_short = or(shard.until_stopping(), share.until(is_urgent));
+        let _either_way = shard.world.timeout(pause, cut_short).await;
+        (tries, pause) = (tries + 1, (pause * 2).min(AGAIN_MAX));
     }
 }
 
@@ -222,8 +248,14 @@ async fn source(shard: &Shard, share: &SharePartition, offset: i64) -> Option<Un
     None
 }
 
-/// An offset that was given up, and its record if that is to be copied.
-type Letter<'a> = (i64, Option<Record<'a>>);
+/// An offset that was given up.
+struct Letter<'a> {
+    offset: i64,
+    /// Why, and after how many deliveries.
+    dead: &'a Dead,
+    /// If it is to be copied, and still there.
+    record: Option<Record<'a>>,
+}
 
 /// How letters are written; each way is for those that are too large for the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -233,32 +265,35 @@ enum Form {
     WithoutValue,
 }
 
-/// Sends the letters of records that were given up together.
+impl Form {
+    const ALL: [Self; 3] = [Self::Plain, Self::Compressed, Self::WithoutValue];
+}
+
+/// Sends letters.
 struct Post<'a> {
     shard: &'a Rc<Shard>,
     share: &'a SharePartition,
-    dead: &'a Dead,
     queue: &'a str,
 }
 
 impl Post<'_> {
-    async fn send_all(&self, letters: impl Iterator<Item = Letter<'_>>) {
-        let mut letters = letters.peekable();
-        while letters.peek().is_some() {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
-            for (_, letter) in (0..LETTERS_MAX).zip(letters.by_ref()) {
-                bytes += letter.1.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);
-                batch.push(letter);
-                if bytes >= BATCH_BYTES {
-                    break;
-                }
-            }
-            if batch.len() > 1 && self.send(&batch, Form::Plain).await {
+    /// Sends each in the first of `forms` in which it is small enough.
+    async fn send_all(&self, mut letters: &[Letter<'_>], forms: &[Form]) {
+        while !letters.is_empty() && !self.shard.is_stopping() {
+            let mut bytes = 0;
+            let is_full = |letter: &Letter<'_>| {
+                bytes += letter.record.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);
+                bytes >= BATCH_BYTES
+            };
+            let count = letters.iter().position(is_full).map_or(letters.len(), |at| at + 1);
+            let batch;
+            (batch, letters) = letters.split_at(count);
+            if batch.len() > 1 && self.send(batch, forms[0]).await {
                 continue;
             }
             for alone in batch.chunks(1) {
-                for form in [Form::Plain, Form::Compressed, Form::WithoutValue] {
-                    if self.send(alone, form).await {
+                for form in forms {
+                    if self.send(alone, *form).await {
                         break;
                     }
                 }
@@ -274,7 +309,7 @@ impl Post<'_> {
             None => Err(ErrorCode::MessageTooLarge),
         };
         let (group, partition) = (&share.key.group, share.key.partition);
-        let (offset, count) = (letters[0].0, letters.len() as u64);
+        let (offset, count) = (letters[0].offset, letters.len() as u64);
         match sent {
             Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
                 if form != Form::WithoutValue || count > 1 =>
@@ -300,17 +335,17 @@ impl Post<'_> {
     fn batch(&self, letters: &[Letter<'_>], form: Form) -> Option<Bytes> {
         let (image, key) = (self.shard.view.image(), &self.share.key);
         let topic = image.topic(key.partition.topic).map_or("", |it| &it.name);
-        let (partition, count) = (key.partition.index.to_string(), self.dead.count.to_string());
+        let partition = key.partition.index.to_string();
         let limit = self.share.settings(self.shard).rules.deliveries_max;
-        let reason = match self.dead.reason {
-            Reason::Rejected => REJECTED,
-            Reason::Unknown if self.dead.count < limit => REJECTED,
-            Reason::Exceeded | Reason::Unknown => "Offset delivery count exceeded the threshold.",
-        };
         let codec = if form == Form::Compressed { Compression::Zstd } else { Compression::None };
         let mut builder = BatchBuilder::new(codec);
-        for (offset, record) in letters {
-            let offset = offset.to_string();
+        for Letter { offset, dead, record } in letters {
+            let (offset, count) = (offset.to_string(), dead.count.to_string());
+            let reason = match dead.reason {
+                Reason::Rejected => REJECTED,
+                Reason::Unknown if dead.count < limit => REJECTED,
+                Reason::Exceeded | Reason::Unknown => EXCEEDED,
+            };
             let facts: [(&str, &str); 6] = [
                 ("__dlq.errors.topic", topic),
                 ("__dlq.errors.partition", &partition),

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_lite::future::or;
 use protocol::kafka::delete_share_group_state::{
     DeleteShareGroupStateRequest, DeleteStatePartition, DeleteStateTopic,
 };
@@ -98,13 +99,22 @@ async fn once(shard: &Rc<Shard>, key: &Key, work: Work) -> Result<Read, ErrorCod
     super::create_topic(shard).await?;
     let text = key.home_text();
     let home = engine::partition_of::<StatesOf>(shard, &text).ok_or(ErrorCode::NotCoordinator)?;
-    let leader = {
+    let leader = || {
         let image = shard.view.image();
         image.partition(home.topic, home.index).and_then(|placed| placed.leader)
     };
-    match leader {
+    match leader() {
         None => Err(ErrorCode::CoordinatorNotAvailable),
-        Some(leader) if leader != shard.node.broker_id => ask(shard, leader, key, work).await,
+        Some(asked) if asked != shard.node.broker_id => {
+            // One that stands still is replaced long before its call runs out.
+            let replaced = async {
+                while leader() == Some(asked) {
+                    shard.view.until_advanced().await;
+                }
+                Err(ErrorCode::NotCoordinator)
+            };
+            or(ask(shard, asked, key, work), replaced).await
+        }
         Some(_) => here(shard, key.clone(), work).await,
     }
 }

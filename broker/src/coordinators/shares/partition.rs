@@ -45,6 +45,8 @@ pub(crate) struct SharePartition {
     is_writing: Cell<bool>,
     /// Whether somebody copies records that were given up.
     is_archiving: Cell<bool>,
+    /// Whether the last dead letters were given up for want of a queue that takes them.
+    pub(super) queue_is_away: Cell<bool>,
     timer: Cell<Timer>,
     /// The phase, the window or what is written has changed.
     changed: Notify,
@@ -78,6 +80,7 @@ impl SharePartition {
             written: Cell::new(0),
             is_writing: Cell::new(false),
             is_archiving: Cell::new(false),
+            queue_is_away: Cell::new(false),
             timer: Cell::new(Timer::NONE),
             changed: Notify::new(),
             record_bytes: Cell::new(1024),
@@ -126,7 +129,7 @@ impl SharePartition {
         let (kept, state_epoch) = keeper::read(shard, &self.key, epoch).await?;
         self.state_epoch.set(state_epoch);
         let window = match kept {
-            Some(kept) => Window::restore(&kept),
+            Some(kept) => Window::restore(&kept).inherited(self.partition.high_watermark()),
             None => {
                 let start = self.first_offset(&self.settings(shard).reset, shard).await?;
                 Window::restore(&super::window::Kept { start, ..Default::default() })
@@ -296,9 +299,13 @@ impl SharePartition {
         self.archive_soon(shard);
     }
 
-    /// Whether nobody reads it and nothing is left to write.
+    /// Whether nobody reads it and nothing is left to write. Rests are not written, so they keep it: a worker that crashes over a
+    /// record would get it again at once.
     pub(crate) fn is_idle(&self) -> bool {
-        self.readers.borrow().is_empty() && !self.is_writing.get() && !self.is_archiving.get()
+        self.readers.borrow().is_empty()
+            && !self.is_writing.get()
+            && !self.is_archiving.get()
+            && self.look(Window::has_rests) != Some(true)
     }
 
     /// The time has come for locks to end.
@@ -308,6 +315,7 @@ impl SharePartition {
         let ended = self.with(shard, |window| window.tick(now, &settings.rules)).unwrap_or(0);
         shard.metrics.add(Count::ShareTimedOut, u64::try_from(ended).unwrap_or(0));
         self.archive_soon(shard);
+        shard.shares.tidy(self);
     }
 
     /// Waits until there may be more to hand out than when the window had opened so often, or the state must be read again.
@@ -321,6 +329,13 @@ impl SharePartition {
                 Phase::Serving(_) | Phase::Over(_) => return,
             }
             changed.await;
+        }
+    }
+
+    /// Waits until something is true of the window, or there is none.
+    pub(super) async fn until(&self, holds: impl Fn(&Window) -> bool) {
+        while self.look(&holds) == Some(false) {
+            self.changed.notified().await;
         }
     }
 

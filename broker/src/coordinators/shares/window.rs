@@ -144,6 +144,8 @@ pub(crate) type Seen = (i64, (u32, u32));
 pub(crate) struct Window {
     start: i64,
     end: i64,
+    /// Offsets before this may have been handed out by an earlier leader, though they are not before `end`.
+    inherited_end: i64,
     spans: Spans,
     /// No lock ends before.
     wake_at: Nanos,
@@ -164,6 +166,7 @@ impl Window {
         let mut window = Self {
             start,
             end: start,
+            inherited_end: start,
             spans: Spans::default(),
             wake_at: Nanos::MAX,
             handed_at: Nanos::ZERO,
@@ -190,6 +193,11 @@ impl Window {
         window.advance();
         window.changes = 0;
         window
+    }
+
+    /// The same behind another window, of a log that ends at `log_end`: members may have records of which nothing is written.
+    pub(crate) fn inherited(self, log_end: i64) -> Self {
+        Self { inherited_end: log_end, ..self }
     }
 
     /// What must survive. Who has a record now is not written: after a crash it is available again.
@@ -257,6 +265,16 @@ impl Window {
         self.spans.iter().filter_map(until).min()
     }
 
+    /// Whether a record that came back rests before its next delivery.
+    pub(crate) fn has_rests(&self) -> bool {
+        self.spans.iter().any(|span| span.count > 0 && matches!(span.state, State::Resting(_)))
+    }
+
+    /// Whether so much is to be remembered that soon no new records are handed out.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.spans.len() >= SPANS_MAX / 2
+    }
+
     /// Records that are to be copied to the dead letters.
     pub(crate) fn dead(&self) -> Vec<Dead> {
         let dead = |span: &Span| match span.state {
@@ -270,8 +288,9 @@ impl Window {
     }
 
     /// These are copied, or there is nothing to copy: they are done.
-    pub(crate) fn archived(&mut self, first: i64, last: i64) {
-        self.spans.edit(&[(first, last)], |_, span| {
+    pub(crate) fn archived(&mut self, dead: &[Dead]) {
+        let places: Vec<Place> = dead.iter().map(|it| (it.first, it.last)).collect();
+        self.spans.edit(&places, |_, span| {
             if matches!(span.state, State::Archiving(_)) {
                 span.state = State::Archived;
             }

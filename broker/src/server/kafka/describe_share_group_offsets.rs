@@ -64,6 +64,8 @@ async fn describe<'a>(
     };
     let known = match known {
         Ok(known) => known.places,
+        // As in Kafka, a group that is not there has read nothing.
+        Err(ErrorCode::GroupIdNotFound) => Vec::new(),
         Err(error_code) => {
             return ShareOffsetsGroupResponse {
                 group_id,

@@ -129,7 +129,8 @@ impl Window {
             return Ok(());
         }
         if *last >= self.end {
-            return Err(bad("The records were never handed out."));
+            let never = bad("The records were never handed out.");
+            return Err(if *last < self.inherited_end { NOT_ITS_OWN } else { never });
         }
         let its = |state: &State| matches!(state, State::Acquired(owner, _) if **owner == *member);
         let spans = self.spans.from((*first).max(self.start)).iter();

@@ -83,7 +83,7 @@ impl Stage {
             }
             "archived" => {
                 let (first, last) = range(rest[0]);
-                self.window.archived(first, last);
+                self.window.archived(&[Dead { first, last, count: 0, reason: Reason::Unknown }]);
             }
             "restart" => self.window = Window::restore(&self.window.keep()),
             other => self.say(&format!("no such command: {other}")),
@@ -272,4 +272,16 @@ fn what_is_finished_behind_a_record_that_waits_takes_no_room() {
     run(&mut stage, "restart; fetch m 9; ack m 0 accept; fetch m 9; ack m 1 accept");
     let got: Vec<_> = stage.out.lines().filter(|line| line.contains("gets")).collect();
     assert_eq!((got, stage.window.start), (vec!["m gets 0-0 x2", "m gets 1-1 x1"], 1_000));
+}
+
+#[test]
+fn what_an_earlier_leader_may_have_handed_out_is_late_not_invalid() {
+    let mut window = Window::restore(&Kept { start: 3, batches: Vec::new() }).inherited(10);
+    let mut accept = |last_offset| {
+        let batch =
+            AcknowledgementBatch { first_offset: 3, last_offset, acknowledge_types: vec![1] };
+        window.acknowledge(Nanos::ZERO, "a", &[batch], &rules()).map_err(|wrong| wrong.code)
+    };
+    assert_eq!(accept(9), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(accept(10), Err(ErrorCode::InvalidRequest));
 }

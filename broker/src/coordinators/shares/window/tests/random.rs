@@ -201,7 +201,7 @@ impl Life {
             }
             _ => {
                 let dead = self.window.dead();
-                dead.iter().for_each(|it| self.window.archived(it.first, it.last));
+                dead.chunks(2).for_each(|some| self.window.archived(some));
             }
         }
         self.check();
@@ -228,9 +228,7 @@ impl Life {
             self.window.leave(self.now, "b", &self.rules);
             self.window.leave(self.now, "c", &self.rules);
             self.release(|_, _| true);
-            for dead in self.window.dead() {
-                self.window.archived(dead.first, dead.last);
-            }
+            self.window.dead().chunks(3).for_each(|some| self.window.archived(some));
             self.fetch("a");
             let owned: Vec<i64> = self
                 .records
