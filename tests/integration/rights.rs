@@ -8,6 +8,7 @@ use protocol::kafka::Api;
 use protocol::kafka::create_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse};
 use protocol::kafka::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use protocol::kafka::metadata::{MetadataRequest, MetadataResponse};
 
 use self::ask::{HIDDEN, LISTED, code};
 use crate::wire::{Client, Server};
@@ -42,6 +43,11 @@ mod number {
     pub(super) const ALL: i8 = 2;
     pub(super) const READ: i8 = 3;
     pub(super) const WRITE: i8 = 4;
+    pub(super) const ALTER: i8 = 7;
+    pub(super) const DESCRIBE: i8 = 8;
+    pub(super) const CLUSTER_ACTION: i8 = 9;
+    pub(super) const DESCRIBE_CONFIGS: i8 = 10;
+    pub(super) const ALTER_CONFIGS: i8 = 11;
     pub(super) const DENY: i8 = 2;
     pub(super) const ALLOW: i8 = 3;
     pub(super) const LITERAL: i8 = 3;
@@ -142,10 +148,9 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         | ConsumerGroupDescribe
         | ShareGroupDescribe
         | StreamsGroupDescribe
-        | DescribeShareGroupOffsets
         | DeleteShareGroupOffsets => ([G, G, G, NO_GROUP], Some(NO_GROUP)),
-        // It would be made.
-        AlterShareGroupOffsets => ([G, G, G, 0], Some(0)),
+        // A group that is not there has no offsets, and would be made.
+        DescribeShareGroupOffsets | AlterShareGroupOffsets => ([G, G, G, 0], Some(0)),
         // Whoever may read has no session.
         ShareFetch | ShareAcknowledge => ([G, NO_SESSION, G, NO_SESSION], Some(NO_SESSION)),
         ReadShareGroupState | WriteShareGroupState | DeleteShareGroupState => {
@@ -239,6 +244,70 @@ fn s24_every_api_asks_for_the_rights_that_kafka_asks_for() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The table above has nobody with a part of the rights on the cluster.
+#[test]
+fn s24_each_right_on_the_cluster_opens_its_own_apis_and_no_others() {
+    use Api::*;
+    let describes = [
+        DescribeAcls,
+        DescribeLogDirs,
+        ListPartitionReassignments,
+        DescribeQuorum,
+        DescribeUserScramCredentials,
+    ];
+    let alters = [
+        CreateAcls,
+        DeleteAcls,
+        ElectLeaders,
+        AlterPartitionReassignments,
+        WriteTxnMarkers,
+        AlterReplicaLogDirs,
+        AlterUserScramCredentials,
+        UnregisterBroker,
+        UpdateFeatures,
+        AddRaftVoter,
+        RemoveRaftVoter,
+    ];
+    let describes_configs = [ListConfigResources, DescribeClientQuotas];
+    let opened: [(i8, Vec<Api>); 5] = [
+        (number::DESCRIBE, describes.to_vec()),
+        (number::ALTER, [&describes[..], &alters].concat()),
+        (number::DESCRIBE_CONFIGS, describes_configs.to_vec()),
+        (number::ALTER_CONFIGS, [&describes_configs[..], &[AlterClientQuotas]].concat()),
+        (number::CLUSTER_ACTION, vec![WriteTxnMarkers]),
+    ];
+    let server = start();
+    assert_eq!(connect(&server, ADMIN).create(TOPIC, 1, &[]), ErrorCode::None);
+    let of_cluster = [&describes[..], &alters, &describes_configs, &[AlterClientQuotas]].concat();
+    for (from, (operation, expected)) in (STRANGER..).zip(opened) {
+        add(
+            &server,
+            &[(number::ALLOW, from, operation, number::CLUSTER, "kafka-cluster", number::LITERAL)],
+        );
+        let is_let_in = |api: &Api| code(&mut connect(&server, from), *api) != 31;
+        // Kafka heeds a rule a moment after it has answered.
+        crate::retention::until("the rule counts", || is_let_in(&expected[0]));
+        let found: Vec<Api> = of_cluster.iter().copied().filter(is_let_in).collect();
+        assert_eq!(found, expected, "operation {operation}");
+    }
+}
+
+#[test]
+fn a_stranger_who_asks_for_coordinators_makes_no_topics() {
+    let server = start();
+    for (key_type, refusal) in [(0, 30), (1, 53), (2, 31)] {
+        let keys = vec!["g:AAAAAAAAAAAAAAAAAAAAAQ:0"];
+        let request =
+            FindCoordinatorRequest { key_type, coordinator_keys: keys, ..Default::default() };
+        let answer = connect(&server, STRANGER).ask(Api::FindCoordinator, 6, &request);
+        let told = answer.read::<FindCoordinatorResponse<'_>>();
+        assert_eq!(told.coordinators[0].error_code.code(), refusal, "type {key_type}");
+    }
+    let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
+    let answer = connect(&server, ADMIN).ask(Api::Metadata, 12, &all);
+    assert_eq!(answer.read::<MetadataResponse<'_>>().topics, []);
 }
 
 /// Coordinators come into being with the first question.

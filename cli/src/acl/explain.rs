@@ -85,7 +85,14 @@ fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
     } else {
         format!("{resource} {name}")
     };
-    let verdict = acls.decide(subject, operation, *resource, name);
+    // Whoever may create or delete on the cluster may do so with every topic.
+    let is_of_all = *resource == ResourceType::Topic
+        && matches!(operation, Operation::Create | Operation::Delete);
+    let (verdict, resource) = match acls.decide(subject, operation, ResourceType::Cluster, CLUSTER)
+    {
+        allowed @ Verdict::Allowed(_) if is_of_all => (allowed, &ResourceType::Cluster),
+        _ => (acls.decide(subject, operation, *resource, name), resource),
+    };
     let may = |may: &str| format!("{principal} {may} {operation} on {place}");
     let add = || format!("to allow it: {}", command("add", &rule));
     let super_users = "unless the brokers' configuration names them in super-users";
@@ -197,6 +204,37 @@ mod tests {
         assert!(bob.contains("no rule about topic orders allows it"), "{bob}");
         assert!(bob.ends_with("corelog acl add --allow User:bob --operation write --topic orders"));
         assert!(told(&[], "bob").contains("no rule is about topic orders"));
+    }
+
+    #[test]
+    fn a_rule_about_the_cluster_decides_who_creates_and_deletes_topics() {
+        let mut acls = Acls::default();
+        for (resource, name, permission) in [
+            (ResourceType::Cluster, CLUSTER, Permission::Allow),
+            (ResourceType::Topic, "orders", Permission::Deny),
+        ] {
+            let (principal, host) = ("User:alice".to_owned(), ANY.to_owned());
+            let entry = Entry { principal, host, operation: Operation::All, permission };
+            acls.insert(&Acl { resource, pattern: Pattern::Literal, name: name.to_owned(), entry });
+        }
+        for (operation, may) in
+            [(Operation::Create, true), (Operation::Delete, true), (Operation::Alter, false)]
+        {
+            let args = ExplainArgs {
+                who: "alice".to_owned(),
+                operation,
+                resource: resource("topic:orders").expect("a resource"),
+                host: None,
+                cluster: ClusterArgs::default(),
+            };
+            let lines = explain(&acls, &args).expect("it makes sense");
+            assert_eq!(
+                lines[0] == format!("User:alice may {operation} on topic orders"),
+                may,
+                "{lines:?}"
+            );
+            assert_eq!(lines[2].ends_with("--cluster"), may, "{lines:?}");
+        }
     }
 
     #[test]

@@ -501,7 +501,7 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
             ask(client, 2, &request).read::<SaslAuthenticateResponse<'_>>().error_code
         }
         Api::DescribeUserScramCredentials => {
-            let request = DescribeUserScramCredentialsRequest::default();
+            let request = DescribeUserScramCredentialsRequest { users: Some(Vec::new()) };
             let answer = ask(client, 0, &request);
             answer.read::<DescribeUserScramCredentialsResponse<'_>>().error_code
         }

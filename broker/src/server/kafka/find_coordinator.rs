@@ -1,7 +1,7 @@
 //! FindCoordinator (key 10), versions 0 to 6: which broker is the home of a group, or of a transactional id?
 //!
 //! 4 many keys; 6 the state of a share group in a partition. The topics that hold all this come into being with the first
-//! question.
+//! question of somebody who may ask.
 
 use protocol::ErrorCode;
 use protocol::kafka::find_coordinator::{
@@ -24,18 +24,29 @@ const SHARES: i8 = 2;
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<FindCoordinatorRequest<'_>>()?;
     let shard = &request.shard;
-    let refused = match body.key_type {
+    let refusal = |key: &str| {
+        let describe = |kind| rights.check(Operation::Describe, kind, key).err().map(|it| it.code);
+        match body.key_type {
+            GROUPS => describe(ResourceType::Group),
+            TRANSACTIONS => describe(ResourceType::TransactionalId),
+            SHARES if !rights.cluster(Operation::ClusterAction) => {
+                Some(ErrorCode::ClusterAuthorizationFailed)
+            }
+            _ => None,
+        }
+    };
+    let many = request.version.number >= 4;
+    let keys = if many { body.coordinator_keys } else { vec![body.key] };
+    let keys: Vec<_> = keys.into_iter().map(|key| (key, refusal(key))).collect();
+    // Who has no right makes nothing.
+    let is_wanted = keys.iter().any(|(_, refused)| refused.is_none());
+    let failed = match body.key_type {
+        _ if !is_wanted => None,
         GROUPS => groups::create_topic(shard).await.err().map(|code| (code, None)),
         TRANSACTIONS => transactions::create_topic(shard).await.err().map(|code| (code, None)),
         SHARES => shares::create_topic(shard).await.err().map(|code| (code, None)),
         _ => Some((ErrorCode::InvalidRequest, Some("this type of coordinator is not known"))),
     };
-    let may = |key: &str| match body.key_type {
-        TRANSACTIONS => rights.check(Operation::Describe, ResourceType::TransactionalId, key),
-        _ => rights.check(Operation::Describe, ResourceType::Group, key),
-    };
-    let many = request.version.number >= 4;
-    let keys = if many { body.coordinator_keys } else { vec![body.key] };
     let image = shard.view.image();
     let brokers = seen(shard, &image, &request.caller.listener.name);
     let find = |key: &str| {
@@ -49,8 +60,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     };
     let coordinators: Vec<Coordinator<'_>> = keys
         .into_iter()
-        .map(|key| {
-            let refused = refused.or_else(|| may(key).err().map(|refusal| (refusal.code, None)));
+        .map(|(key, refused)| {
+            let refused = refused.map(|code| (code, None)).or(failed);
             let found = if refused.is_some() { None } else { find(key) };
             let (code, message) = refused.unwrap_or((ErrorCode::CoordinatorNotAvailable, None));
             match found {
