@@ -71,7 +71,7 @@ fn s7_nothing_is_served_before_the_login() {
         let answer = wire.call(key, 0, &Bytes::default().raw(&[0; 64]));
         match key {
             API_VERSIONS => drop(answer.unwrap()),
-            SASL_HANDSHAKE => assert_eq!(answer.unwrap().i16().unwrap(), 35, "version 0"),
+            SASL_HANDSHAKE => assert_eq!(answer.unwrap().i16().unwrap(), 33, "no such mechanism"),
             SASL_AUTHENTICATE => assert_eq!(answer.unwrap().i16().unwrap(), 34),
             _ => {
                 let kind = answer.map(|_| ()).unwrap_err().kind();
@@ -172,7 +172,8 @@ fn s27_a_login_ends_with_its_time_or_its_password() {
         return;
     }
     let more = "[defaults]\n\"connections.max.reauth.ms\" = 1500\n";
-    let (fixture, port) = start("s27", more);
+    let (fixture, port) =
+        start("s27", &format!("{more}[users.bob]\npassword-file = \"alice.password\"\n"));
     let metadata = Bytes::default().i32(0);
     let mut wire = Wire::connect(port).unwrap();
     choose(&mut wire, "PLAIN");
@@ -194,6 +195,9 @@ fn s27_a_login_ends_with_its_time_or_its_password() {
     let mut wire = log_in(port);
     choose(&mut wire, "PLAIN");
     assert_eq!(say(&mut wire, &plain("bob", PASSWORD)).0, 58);
+    let mut wire = Wire::connect(port).unwrap();
+    choose(&mut wire, "PLAIN");
+    assert_eq!(say(&mut wire, &plain("bob", PASSWORD)).0, 0, "though he can log in by himself");
     fixture.finish();
 }
 
@@ -202,7 +206,7 @@ fn s27_connections_of_a_removed_user_end() {
     if is_foreign() {
         return;
     }
-    let (fixture, port) = start("removed", "");
+    let (mut fixture, port) = start("removed", "");
     let mut wire = log_in(port);
     wire.ping().unwrap();
     let mut halfway = Wire::connect(port).unwrap();
@@ -222,6 +226,29 @@ fn s27_connections_of_a_removed_user_end() {
         assert!(Instant::now() < deadline, "it still serves a user who is gone");
         std::thread::sleep(Duration::from_millis(50));
     }
+    // The file still names her.
+    fixture.kill();
+    fixture.launch();
+    let mut wire = Wire::connect(port).unwrap();
+    choose(&mut wire, "PLAIN");
+    assert_eq!(say(&mut wire, &plain("alice", PASSWORD)).0, 58, "a restart has brought her back");
+    fixture.finish();
+}
+
+#[test]
+fn s7_behind_the_older_handshake_a_request_is_no_login() {
+    if is_foreign() {
+        return;
+    }
+    let (fixture, port) = start("bare", "");
+    let choose_bare = |wire: &mut Wire| {
+        let answer = wire.call(SASL_HANDSHAKE, 0, &Bytes::default().text("PLAIN"));
+        answer.unwrap().i16().unwrap()
+    };
+    let mut wire = Wire::connect(port).unwrap();
+    assert_eq!(choose_bare(&mut wire), 0);
+    assert!(wire.call(METADATA, 1, &Bytes::default().i32(0)).is_err());
+    assert_eq!(choose_bare(&mut log_in(port)), 35, "nobody logs in again that way");
     fixture.finish();
 }
 

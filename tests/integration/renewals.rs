@@ -100,9 +100,7 @@ fn s26_a_certificate_is_exchanged_under_load() {
         let exchanged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             assert_eq!(met(&client, port), "first");
             give("second");
-            let given = Instant::now();
             until(|| met(&client, port) == "second");
-            println!("the new certificate is served after {:?}", given.elapsed());
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
             for (wrong, hint) in [
                 ("garbage", "there is no certificate in pem in it"),
@@ -120,6 +118,14 @@ fn s26_a_certificate_is_exchanged_under_load() {
             give("third");
             until(|| met(&client, port) == "third");
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
+            // These come just after the broker has looked, which is the worst time. A busy machine may delay some.
+            let took = ["first", "second", "third"].map(|name| {
+                give(name);
+                let given = Instant::now();
+                until(|| met(&client, port) == name);
+                given.elapsed()
+            });
+            assert!(took.iter().any(|it| *it < Duration::from_secs(1)), "{took:?}");
         }));
         is_over.store(true, Ordering::Relaxed);
         exchanged.unwrap();

@@ -9,8 +9,8 @@ use security::scram;
 use crate::controller::decide::decide;
 use crate::shard::Shard;
 
-/// Gives each user that the file names, and that has no credential, the password that it names. One that he has been given
-/// since stays.
+/// Makes the users that the file names, if the cluster has never had any: one that was removed, or was given another password, must
+/// not come back with the next restart.
 ///
 /// # Errors
 /// The controller refuses, or does not answer.
@@ -23,6 +23,14 @@ pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
         return Ok(());
     }
     let names = users.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
+    // The key comes with the first credential, and stays.
+    if image.decoy_key().is_some() {
+        tracing::warn!(
+            users = names,
+            "these first users are not made: the cluster has had users before; see 'corelog user add'"
+        );
+        return Ok(());
+    }
     let hash = move || {
         let mut upsertions = Vec::new();
         for (name, password) in &users {
