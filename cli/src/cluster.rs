@@ -78,11 +78,11 @@ Examples:
 Each member's configuration file then has, with its own name:
   [members]
   ca = \"members/ca.pem\"
-  certificate = \"members/b1.example.com.pem\"
-  key = \"members/b1.example.com.key\"
+  certificate = \"members/broker-1.pem\"
+  key = \"members/broker-1.key\"
 
 Examples:
-  corelog cluster certificates b1.example.com b2.example.com b3.example.com")]
+  corelog cluster certificates coordinator-1 broker-1 broker-2 broker-3")]
     Certificates(CertificatesArgs),
     /// Have the preferred replicas lead again, or force an unclean election.
     #[command(after_help = "\

@@ -11,6 +11,7 @@ use clap::Args;
 use coordinator::{CoordinatorConfig, Quorum};
 use protocol::metadata::config::{Role, at_start};
 use runtime::Io;
+use security::nodes::Node;
 use serde::Deserialize;
 
 use crate::error::CliError;
@@ -99,7 +100,10 @@ fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig,
     config.partitions_max = file.partitions_max.unwrap_or(config.partitions_max);
     config.any_file_system = file.any_file_system;
     let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
-    config.members = file.members.map(|it| members::load(&it, folder)).transpose()?;
+    config.members = file
+        .members
+        .map(|it| members::load(&it, folder, Node::Coordinator(args.id)))
+        .transpose()?;
     let text = |value: toml::Value| match value {
         toml::Value::String(text) => text,
         other => other.to_string(),

@@ -7,6 +7,7 @@ use clap::Args;
 use coordinator::{Beginning, Companion, CoordinatorConfig, Quorum};
 use protocol::BrokerId;
 use protocol::metadata::config::{Role, at_start};
+use security::nodes::Node;
 
 use crate::error::CliError;
 use crate::serve::{self, ServeArgs, socket_addr};
@@ -89,6 +90,9 @@ fn coordinator_of(
     coordinator.partitions_max = config.limits.partitions_max * config.shards;
     coordinator.any_file_system = config.any_file_system;
     coordinator.members.clone_from(&config.membership.members);
+    if let Some(members) = &coordinator.members {
+        members.nodes.check(Node::Coordinator(NUMBER)).map_err(CliError::Usage)?;
+    }
     if !coordinator::has_cluster(&dir).map_err(CliError::Coordinator)? {
         let own = broker::own_metadata(config)?;
         let cluster_id = own.cluster_id.or_else(|| config.cluster_id.clone());

@@ -11,6 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
+use security::nodes::Node;
 use security::tls::{MEMBER, Members};
 
 use crate::error::CliError;
@@ -19,7 +20,8 @@ use crate::topic::say;
 /// `cluster certificates`.
 #[derive(Debug, Args)]
 pub(crate) struct CertificatesArgs {
-    /// The members' names, a certificate each; the hosts by which others reach them are good ones.
+    /// The members, a certificate each: broker-1, coordinator-1, or broker-1+coordinator-1 for `corelog dev`. It is good for
+    /// these ids alone. One of any other name is good for every broker and coordinator.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Where the files go. An authority that is there already signs for more members.
@@ -27,15 +29,25 @@ pub(crate) struct CertificatesArgs {
     dir: PathBuf,
 }
 
-/// Reads what `[members]` names; paths begin in `folder`.
-pub(crate) fn load(file: &FileMembers, folder: &Path) -> Result<Members, CliError> {
+/// Reads what `[members]` names for `node`; paths begin in `folder`.
+pub(crate) fn load(file: &FileMembers, folder: &Path, node: Node) -> Result<Members, CliError> {
     let read = |path: &Path| {
         let path = folder.join(path);
         fs::read(&path).map_err(|error| CliError::File { path, error })
     };
     let (ca, certificate, key) = (read(&file.ca)?, read(&file.certificate)?, read(&file.key)?);
     let path = folder.join(&file.certificate);
-    Members::new(&ca, &certificate, &key).map_err(|what| CliError::Config { path, what })
+    let members = Members::new(&ca, &certificate, &key);
+    let members = members.and_then(|members| members.nodes.check(node).map(|()| members));
+    members.map_err(|what| CliError::Config { path, what })
+}
+
+/// The nodes that a member's name stands for; none if it is just a name.
+fn nodes(name: &str) -> Result<Vec<Node>, CliError> {
+    match name.split('+').map(str::parse).collect() {
+        Err(_) if !name.contains('+') => Ok(Vec::new()),
+        nodes => nodes.map_err(CliError::Usage),
+    }
 }
 
 /// Makes certificates for members, and an authority for them if there is none.
@@ -65,7 +77,10 @@ pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<()
     params.distinguished_name.push(DnType::CommonName, "Corelog members");
     let issuer = Issuer::new(params, key);
     for name in &args.names {
-        let hosts = [MEMBER.to_owned(), "localhost".to_owned(), name.clone()];
+        let nodes = nodes(name)?;
+        let mut hosts = vec![MEMBER.to_owned(), "localhost".to_owned()];
+        hosts.extend(nodes.iter().map(|node| node.dns_name()));
+        hosts.extend(nodes.is_empty().then(|| name.clone()));
         let mut params = CertificateParams::new(hosts).map_err(unfit)?;
         params.distinguished_name.push(DnType::CommonName, name.as_str());
         params.extended_key_usages =
@@ -77,7 +92,8 @@ pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<()
             (args.dir.join(format!("{name}.pem")), args.dir.join(format!("{name}.key")));
         write_secret(&key_at, &key.serialize_pem()).map_err(failed(&key_at))?;
         fs::write(&at, signed.pem()).map_err(failed(&at))?;
-        say(out, &format!("{}", at.display()))?;
+        let whom = if nodes.is_empty() { "every broker and coordinator" } else { name };
+        say(out, &format!("{}: for {whom}", at.display()))?;
     }
     Ok(())
 }

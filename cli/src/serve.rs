@@ -13,6 +13,7 @@ use broker::config::{
 use clap::Args;
 use protocol::BrokerId;
 use runtime::{Allowance, Io, UnknownIo};
+use security::nodes::Node;
 
 use crate::error::CliError;
 use crate::members;
@@ -144,7 +145,10 @@ pub(crate) fn merge(
     let users: BTreeMap<_, _> = users.chain(args.add_user.clone()).collect();
     let users =
         users.into_iter().map(|(name, file)| password(&file).map(|password| (name, password)));
-    membership.members = file.members.map(|it| members::load(&it, folder)).transpose()?;
+    membership.members = file
+        .members
+        .map(|it| members::load(&it, folder, Node::Broker(broker_id.get())))
+        .transpose()?;
     let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
     Ok(BrokerConfig {
         broker_id,

@@ -18,6 +18,7 @@ use protocol::{ErrorCode, Offset, formats};
 use runtime::sync::{Gate, Queue, Semaphore};
 use runtime::{Listener, Stream, TaskClass, World};
 use security::lobby::Lobby;
+use security::nodes::{Node, Nodes};
 use security::stream::{Receiver, Sender};
 use security::tls;
 
@@ -129,19 +130,20 @@ impl Server {
         }
     }
 
-    /// The halves of a connection; nothing if the other side does not prove that it is a member.
-    async fn open(&self, stream: Stream) -> Option<(Receiver, Sender)> {
+    /// The halves of a connection, and as whom the other side may speak; nothing if the other side does not prove that it is a member.
+    async fn open(&self, stream: Stream) -> Option<(Receiver, Sender, Nodes)> {
         let Some(members) = &self.me.members else {
             let (receiver, sender) = stream.split();
-            return Some((Receiver::Plain(receiver), Sender::Plain(sender)));
+            return Some((Receiver::Plain(receiver), Sender::Plain(sender), Nodes::default()));
         };
         let peer = stream.peer_addr();
         let _stranger = self.strangers.enter(&stream);
         let opening = tls::accept(&self.world, stream, &members.identity, &self.handshakes);
         let reason = match self.world.timeout(HANDSHAKE_MAX, Box::pin(opening)).await {
             Ok(Ok(open)) => {
+                let nodes = Nodes::of(open.certificate.as_ref());
                 let (receiver, sender) = (Box::new(open.receiver), Box::new(open.sender));
-                return Some((Receiver::Tls(receiver), Sender::Tls(sender)));
+                return Some((Receiver::Tls(receiver), Sender::Tls(sender), nodes));
             }
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "it takes too long".to_owned(),
@@ -151,7 +153,7 @@ impl Server {
     }
 
     async fn serve(self: &Rc<Self>, stream: Stream) {
-        let Some((receiver, mut sender)) = self.open(stream).await else { return };
+        let Some((receiver, mut sender, nodes)) = self.open(stream).await else { return };
         let number = self.next_connection.replace(self.next_connection.get() + 1);
         let answers = Rc::new(Queue::new(ANSWERS_MAX));
         let queue = Rc::clone(&answers);
@@ -166,7 +168,8 @@ impl Server {
             queue.close();
             sender.end().await;
         });
-        let connection = Connection { server: Rc::clone(self), number, answers };
+        let connection =
+            Connection { server: Rc::clone(self), number, answers, nodes: Rc::new(nodes) };
         or(self.gate.closing(), connection.read_all(receiver)).await;
         connection.answers.close();
         if let Some(controller) = &*self.controller.borrow() {
@@ -213,10 +216,13 @@ impl Server {
 }
 
 /// One connection.
+#[derive(Clone)]
 struct Connection {
     server: Rc<Server>,
     number: u64,
     answers: Rc<Queue<Answer>>,
+    /// As whom the other side may speak.
+    nodes: Rc<Nodes>,
 }
 
 impl Connection {
@@ -290,7 +296,17 @@ impl Connection {
             let message = Message::read(&frame)?;
             if let (Some(message), Some(controller)) = (message, &*self.server.controller.borrow())
             {
-                controller.node.receive(message);
+                let state = controller.node.state.borrow();
+                let checked = match state.members.known.get(&message.from()) {
+                    Some(member) => self.nodes.check(Node::Coordinator(member.id)),
+                    None => self.nodes.check_coordinator(),
+                };
+                drop(state);
+                match checked.map_err(impostor) {
+                    Ok(()) => controller.node.receive(message),
+                    // It expects no answer.
+                    Err(_told) => self.answers.close(),
+                }
             }
             return Ok(());
         }
@@ -310,11 +326,7 @@ impl Connection {
             return Ok(());
         };
         let permit = in_flight.acquire(1).await;
-        let connection = Self {
-            server: Rc::clone(&self.server),
-            number: self.number,
-            answers: Rc::clone(&self.answers),
-        };
+        let connection = self.clone();
         let bytes = bytes.clone();
         self.server.world.spawn(TaskClass::Serve, async move {
             let outcome = match Frame::parse(&bytes) {
@@ -404,6 +416,12 @@ impl Connection {
             )),
         }
     }
+}
+
+/// A member speaks as another one than its certificate is for.
+fn impostor(reason: String) -> Fault {
+    tracing::warn!(reason, "a member speaks as another");
+    Fault::Refused(ErrorCode::ClusterAuthorizationFailed, reason)
 }
 
 /// A request whose fields cannot be.

@@ -7,6 +7,7 @@ pub mod base64;
 mod der;
 pub mod lobby;
 pub mod names;
+pub mod nodes;
 pub mod plain;
 pub mod scram;
 pub mod secret;

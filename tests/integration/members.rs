@@ -4,12 +4,21 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use protocol::metadata::control;
+use protocol::native::cluster::{Decide, Heartbeat};
+use protocol::native::quorum::Greeting;
+use protocol::native::refusal::Refusal;
+use protocol::native::{Encoder, Frame, FrameError, replica};
+use protocol::{BrokerId, ErrorCode};
 use tests::broker::{Broker, Kind, Plan, Role};
+use tests::certificates::Certificate;
 use tests::place;
 use tests::seeded::Seeded;
+use tests::tls::Client;
 use tests::wire::Wire;
 
 use crate::fixture::is_foreign;
+use crate::rights::members::Peer;
 
 /// Runs a command of ours; gives whether it succeeds, and what it says.
 fn corelog(arguments: &[&str], dir: &Path) -> (bool, String) {
@@ -19,13 +28,52 @@ fn corelog(arguments: &[&str], dir: &Path) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&said).into_owned())
 }
 
+/// With the certificate of broker 1, at a coordinator and at another broker.
+fn speak_as_others(dir: &Path, coordinator: u16, broker: u16) {
+    let file = |name: &str| dir.join("members").join(name);
+    let own = Certificate { certificate: file("broker-1.pem"), key: file("broker-1.key") };
+    let client = Client::showing(&file("ca.pem"), &own).unwrap();
+    let is_refused =
+        |port, payload: &[u8], encode: &dyn Fn(&mut Encoder) -> Result<&[u8], FrameError>| {
+            let mut peer = Peer::over(client.connect(port).unwrap());
+            let answer = peer.ask(payload, |encoder| encode(encoder).map(<[u8]>::to_vec));
+            let frame = Frame::parse(&answer).unwrap();
+            let refusal = Refusal::read(&frame).unwrap();
+            refusal.is_some_and(|it| it.code == ErrorCode::ClusterAuthorizationFailed)
+        };
+    for (id, is_another) in [(1, false), (2, true)] {
+        // Of a registration that is long over: it changes nothing.
+        let beat = Heartbeat { broker: id, epoch: -2, version: 0, leaving: false };
+        assert_eq!(is_refused(coordinator, &[], &|it| beat.encode(2, it)), is_another);
+        let mut command = Vec::new();
+        control::Command::AllocateProducerIds(BrokerId::new(id).unwrap()).encode(&mut command);
+        let decide = Decide { timeout_ms: 5_000 };
+        let refused = is_refused(coordinator, &command, &|it| decide.encode(command.len(), 2, it));
+        assert_eq!(refused, is_another);
+        let fetch = replica::Request {
+            broker: id,
+            broker_epoch: -2,
+            wait_ms: Some(0),
+            bytes_max: 1_000,
+            entries: &[],
+            forgotten: &[],
+        };
+        assert_eq!(is_refused(broker, &[], &|it| fetch.encode(2, it)), is_another);
+    }
+    let greeting =
+        Greeting { id: 1, disk: 7, address: "127.0.0.1:1", cluster_id: None, quorum: "" };
+    assert!(is_refused(coordinator, &[], &|it| greeting.encode(2, it)));
+}
+
 #[test]
 fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
     if is_foreign() {
         return;
     }
     let dir = place::scratch("members").unwrap();
-    let (made, said) = corelog(&["cluster", "certificates", "c1", "b1", "b2"], &dir);
+    // The last one is for any id.
+    let (made, said) =
+        corelog(&["cluster", "certificates", "coordinator-1", "broker-1", "b2"], &dir);
     assert!(made, "{said}");
     let mut seeded = Seeded::new(u64::from(std::process::id()) ^ 0x6d65_6d62);
     let mut plan = |name: &str, role: Role| {
@@ -39,12 +87,20 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
         plan.role = role;
         plan
     };
-    let mut coordinator = plan("c1", Role::Alone);
+    let mut coordinator = plan("coordinator-1", Role::Alone);
     let address = coordinator.host.at(coordinator.native).to_string();
     coordinator.role = Role::Coordinator { id: 1, quorum: format!("1@{address}") };
     let broker = |id| Role::Broker { id, coordinators: address.clone() };
-    let (first, second) = (plan("b1", broker(1)), plan("b2", broker(2)));
+    let (first, second) = (plan("broker-1", broker(1)), plan("b2", broker(2)));
     let stranger = Plan { arguments: Vec::new(), ..plan("b3", broker(3)) };
+
+    let misplaced = Plan { arguments: first.arguments.clone(), ..plan("b4", broker(4)) };
+    let output = misplaced.command().unwrap().output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && said.contains("is for broker-1, not for broker-4"),
+        "{said}"
+    );
 
     let running: Vec<Broker> =
         [&coordinator, &first, &second].map(|plan| Broker::start(plan).unwrap()).into();
@@ -84,6 +140,7 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
     refused.kill().unwrap();
     refused.wait().unwrap();
     assert!(described && !said.contains(&stranger.kafka.to_string()), "{said}");
+    speak_as_others(&dir, coordinator.native, second.native);
     for member in running.into_iter().rev() {
         assert!(member.stop().unwrap().success());
     }

@@ -94,7 +94,7 @@ pub(crate) async fn visit(shard: Rc<Shard>, stream: Stream, door: Rc<Door>) {
 
 async fn answer(
     shard: &Rc<Shard>,
-    (mut receiver, mut sender, principal): Open,
+    Open { mut receiver, mut sender, principal, .. }: Open,
     by: Option<(SocketAddr, &Rc<Door>)>,
 ) {
     let mut buffer = BytesMut::with_capacity(1024);

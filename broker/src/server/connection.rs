@@ -22,6 +22,7 @@ use futures_lite::future::{or, poll_once};
 use protocol::frame;
 use runtime::sync::Notify;
 use runtime::{Nanos, Stream, TaskClass};
+use security::nodes::Nodes;
 use security::stream::{Receiver, Sender};
 
 use crate::partitions::answer::Answer;
@@ -76,6 +77,8 @@ pub(crate) struct Connection {
     pub(crate) challenge: Cell<Option<Challenge>>,
     /// Whether it has.
     pub(crate) is_broker: Cell<bool>,
+    /// Which brokers its certificate lets it be.
+    pub(crate) nodes: Nodes,
     /// When it last asked something in Kafka's words by the native protocol, or connected.
     pub(crate) last_call: Cell<Nanos>,
     /// If another broker copies over it.
@@ -127,7 +130,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         false => Ok(handshake::plain(stream)),
         true => Box::pin(handshake::secured(&shard, stream, &listener)).await,
     };
-    let (receiver, sender, principal) = match opened {
+    let handshake::Open { receiver, sender, principal, nodes } = match opened {
         Ok(open) => open,
         Err(reason) => {
             shard.metrics.add(Count::NotAdmitted, 1);
@@ -157,6 +160,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         greeted: Cell::new(false),
         challenge: Cell::new(None),
         is_broker: Cell::new(false),
+        nodes,
         last_call: Cell::new(shard.world.now()),
         session: OnceCell::new(),
         shard: Rc::clone(&shard),

@@ -12,8 +12,9 @@ use protocol::native::cluster::{
 };
 use protocol::native::{Frame, PAYLOAD_BYTES_MAX};
 use protocol::{BrokerId, ErrorCode, Offset};
+use security::nodes::Node;
 
-use super::{Answer, Connection, Cut, Fault, head, plain, wrong};
+use super::{Answer, Connection, Cut, Fault, head, impostor, plain, wrong};
 use crate::controller::Beat;
 
 /// The longest that a follower is kept waiting for news.
@@ -22,6 +23,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 impl Connection {
     pub(super) fn heartbeat(&self, frame: &Frame<'_>, formats_known: i16) -> Result<Answer, Fault> {
         let beat = Heartbeat::read(frame)?;
+        self.nodes.check(Node::Broker(beat.broker)).map_err(impostor)?;
         let controller = self.server.controller()?;
         let told = controller.beat(Beat {
             broker: broker(beat.broker)?,
@@ -42,6 +44,9 @@ impl Connection {
         let command = Command::decode(frame.payload()).map_err(|error| {
             Fault::Refused(ErrorCode::InvalidRequest, format!("the command: {error}"))
         })?;
+        if let Some(broker) = command.speaker() {
+            self.nodes.check(Node::Broker(broker.get())).map_err(impostor)?;
+        }
         let controller = self.server.controller()?;
         let timeout = Duration::from_millis(request.timeout_ms.into());
         let decided = self.server.world.timeout(timeout, controller.decide(command)).await;

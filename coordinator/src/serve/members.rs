@@ -7,14 +7,16 @@ use protocol::native::quorum::{
     Greeting, Member as ToldMember, Quorum, QuorumAnswer, SnapshotPiece, SnapshotPieceAnswer,
 };
 use protocol::native::{Frame, PAYLOAD_BYTES_MAX};
+use security::nodes::Node;
 
-use super::{Answer, Connection, Fault, head, plain};
+use super::{Answer, Connection, Fault, head, impostor, plain};
 use crate::config::parse_member;
 use crate::members::Member;
 
 impl Connection {
     pub(super) async fn snapshot_piece(&self, frame: &Frame<'_>) -> Result<Answer, Fault> {
         let ask = SnapshotPiece::read(frame)?;
+        self.nodes.check_coordinator().map_err(impostor)?;
         let controller = self.server.controller()?;
         let held = self.server.file.borrow().clone().filter(|(index, _)| *index == ask.index);
         let file = match held {
@@ -40,6 +42,7 @@ impl Connection {
 
     pub(super) fn greet(&self, frame: &Frame<'_>) -> Result<Answer, Fault> {
         let greeting = Greeting::read(frame)?;
+        self.nodes.check(Node::Coordinator(greeting.id)).map_err(impostor)?;
         if let Some(controller) = &*self.server.controller.borrow() {
             let node = &controller.node;
             node.hear(greeting.disk);

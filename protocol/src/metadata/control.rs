@@ -117,6 +117,18 @@ pub enum Command {
 }
 
 impl Command {
+    /// The broker that says this of itself. `None`: any broker may ask it, for a client.
+    pub fn speaker(&self) -> Option<BrokerId> {
+        match self {
+            Self::RegisterBroker(registration) => Some(registration.broker.broker),
+            Self::AlterInSync(AlterInSync { broker, .. })
+            | Self::AllocateProducerIds(broker)
+            | Self::SetBrokerState { broker, .. }
+            | Self::ReportLoss { broker, .. } => Some(*broker),
+            _ => None,
+        }
+    }
+
     /// Whether it comes to the same when it is carried out twice. Such a request can be repeated when nobody knows what became of
     /// it.
     pub fn is_repeatable(&self) -> bool {

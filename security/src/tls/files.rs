@@ -15,6 +15,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use webpki::{BorrowedCertRevocationList, CertRevocationList};
 
+use crate::nodes::Nodes;
 use crate::{provider, store};
 
 /// The largest file of certificates: more than a system has authorities.
@@ -272,6 +273,8 @@ pub struct Members {
     pub identity: Identity,
     /// What is shown when connecting.
     pub trust: Trust,
+    /// Whom that certificate is for.
+    pub nodes: Nodes,
 }
 
 impl std::fmt::Debug for Members {
@@ -301,6 +304,7 @@ impl Members {
         Ok(Self {
             identity: Identity(Arc::new(config)),
             trust: Trust { name: Some(MEMBER), ..trust },
+            nodes: Nodes::of(certificates(chain)?.first()),
         })
     }
 }

@@ -25,20 +25,31 @@ use crate::retention::until;
 use crate::wire::{Client, batch};
 
 /// A peer of the native listener that says what it likes.
-pub(crate) struct Peer(TcpStream);
+pub(crate) struct Peer<S = TcpStream>(S);
 
 impl Peer {
     pub(crate) fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        Self::over(stream)
+    }
+}
+
+impl<S: Read + Write> Peer<S> {
+    pub(crate) fn over(stream: S) -> Self {
         let mut peer = Self(stream);
-        let hello = hello::Request { version_min: 0, version_max: u16::MAX, ..Default::default() };
+        let hello = hello::Request {
+            version_min: 0,
+            version_max: u16::MAX,
+            formats_known: protocol::formats::NEWEST.unsigned_abs(),
+            ..Default::default()
+        };
         let answer = peer.ask(&[], |encoder| hello.encode(1, encoder).map(<[u8]>::to_vec));
         assert!(hello::Answer::read(&Frame::parse(&answer).unwrap()).is_ok());
         peer
     }
 
-    fn ask(
+    pub(crate) fn ask(
         &mut self,
         payload: &[u8],
         encode: impl FnOnce(&mut Encoder) -> Result<Vec<u8>, FrameError>,

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use runtime::Stream;
 use security::names;
+use security::nodes::Nodes;
 use security::stream::{Receiver, Sender};
 use security::tls::{self, HandshakeError, Identity};
 
@@ -24,13 +25,21 @@ pub(crate) enum NotAdmitted {
     Unmapped(String),
 }
 
-/// A connection that can be read from and written to, and the user whom its certificate names.
-pub(crate) type Open = (Receiver, Sender, Principal);
+/// A connection that can be read from and written to.
+pub(crate) struct Open {
+    pub(crate) receiver: Receiver,
+    pub(crate) sender: Sender,
+    /// The user whom its certificate names.
+    pub(crate) principal: Principal,
+    /// The brokers as which it may speak, if it proves to be one.
+    pub(crate) nodes: Nodes,
+}
 
 /// Opens a connection without TLS.
 pub(crate) fn plain(stream: Stream) -> Open {
     let (receiver, sender) = stream.split();
-    (Receiver::Plain(receiver), Sender::Plain(sender), Principal::anonymous())
+    let (receiver, sender) = (Receiver::Plain(receiver), Sender::Plain(sender));
+    Open { receiver, sender, principal: Principal::anonymous(), nodes: Nodes::default() }
 }
 
 /// Opens a connection to a listener with TLS. Whoever takes too long is closed by the registry.
@@ -44,8 +53,8 @@ pub(crate) async fn secured(
     let peer = stream.peer_addr();
     let opened = accept(shard, stream, listener, &identity).await;
     match &opened {
-        Ok((.., principal)) if *principal == Principal::anonymous() => {}
-        Ok((.., principal)) => audit::logged_in(shard, peer, &principal.name, "SSL"),
+        Ok(Open { principal, .. }) if *principal == Principal::anonymous() => {}
+        Ok(Open { principal, .. }) => audit::logged_in(shard, peer, &principal.name, "SSL"),
         // Probes connect and go.
         Err(NotAdmitted::Handshake(HandshakeError::Lost(_))) => {}
         Err(reason) => audit::login_failed(shard, peer, "", &reason.to_string()),
@@ -70,6 +79,10 @@ async fn accept(
             }
         }
     };
-    let (receiver, sender) = (accepted.receiver, accepted.sender);
-    Ok((Receiver::Tls(Box::new(receiver)), Sender::Tls(Box::new(sender)), principal))
+    Ok(Open {
+        receiver: Receiver::Tls(Box::new(accepted.receiver)),
+        sender: Sender::Tls(Box::new(accepted.sender)),
+        principal,
+        nodes: Nodes::of(accepted.certificate.as_ref()),
+    })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::native::replica::{Answer as Body, Outcome, RequestView};
 use protocol::{BrokerId, ErrorCode};
+use security::nodes::Node;
 
 use super::{Fault, Request, encode_answer, refusal};
 use crate::partitions::answer::Answer;
@@ -21,6 +22,11 @@ pub(super) fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     let body = RequestView::read(&request.frame)?;
     let broker = BrokerId::new(body.broker())
         .ok_or_else(|| Fault::refused(ErrorCode::InvalidRequest, "a broker without a number"))?;
+    if let Err(reason) = request.connection.nodes.check(Node::Broker(broker.get())) {
+        tracing::warn!(peer = %request.connection.peer, reason, "a member speaks as another");
+        request.connection.client.leave();
+        return Err(Fault::refused(ErrorCode::ClusterAuthorizationFailed, reason));
+    }
     let session = request.connection.session();
     let speaker = session.speaker(broker, body.broker_epoch());
     let said = (body.entries().collect(), body.forgotten().collect());
