@@ -1,27 +1,28 @@
 //! A new journal that begins with logs of others: they are in its first checkpoint, and what no segment
 //! has of them is in its first groups.
 
+use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 
-use runtime::{Disk, File, World};
+use runtime::{Chunk, World};
 
-use crate::bytes::Encode;
 use crate::checkpoint;
 use crate::config::StoreConfig;
 use crate::journal::entry::{BYTES_FIXED, Carriage, Entry, Run, put_bytes_front};
 use crate::journal::group::{GroupHeader, JournalId, TableRow, group_blocks};
 use crate::journal::superblock::Anchor;
-use crate::limits::{BLOCK_BYTES, ENTRY_HEADER_BYTES, GROUP_HEADER_BYTES, TABLE_ROW_BYTES};
+use crate::limits::{BLOCK_BYTES, ENTRY_HEADER_BYTES, GROUP_HEADER_BYTES};
 use crate::log::Log;
 use crate::manifest::Manifest;
 use crate::store::files::Paths;
 use crate::store::init::{self, SLOTS_AT_START};
+use crate::store::writer::all;
 
 /// Its groups are those of one run.
 const INCARNATION: u32 = 1;
-/// More than `Opened` and `CleanShutdown` take together.
-const MARKS_BYTES: usize = 64;
+/// Files of a ring that are made side by side: while the device writes and syncs some, the next one is put together.
+const FILES_AT_ONCE: usize = 3;
 
 /// Bytes that a segment lacks, all of them in memory.
 struct Owed<'a> {
@@ -82,47 +83,28 @@ pub(super) async fn make(
             })
         })
         .collect();
-    let mut ring = Ring {
+    let ring = RefCell::new(Ring {
         world,
-        disk: &disk,
-        paths: &paths,
         journal: superblock.journal,
         file_bytes: superblock.file_bytes,
-        slot: 0,
-        at: 0,
-        file: None,
+        group_bytes: config.tuning.group_bytes,
+        opening: Some(Entry::Opened { incarnation: INCARNATION, rules, end: 0, durable: 0 }),
+        rest: Some(&owed),
+        files: 0,
+        // With the last one that is written it has what any new ring has.
+        unused: SLOTS_AT_START - 1,
         next: superblock.replay,
         rows: Vec::new(),
-    };
-    let mut rest = &owed[..];
-    loop {
-        let mut bytes = 0;
-        let fits = |owed: &&Owed<'_>| {
-            bytes += owed.entry_bytes();
-            bytes <= config.tuning.group_bytes
-        };
-        // One alone may be a little more.
-        let count = rest.iter().take_while(fits).count().max(1).min(rest.len());
-        let (now, later) = rest.split_at(count);
-        let mut marks = Vec::with_capacity(MARKS_BYTES);
-        let mut mark_count = 0;
-        if ring.next.sequence == superblock.replay.sequence {
-            let opened = Entry::Opened { incarnation: INCARNATION, rules, end: 0, durable: 0 };
-            opened.encode(&mut marks);
-            mark_count += 1;
+    });
+    let next_file = || ring.borrow_mut().next_file();
+    let writers = (0..FILES_AT_ONCE).map(|_| async {
+        while let Some((slot, groups)) = next_file()? {
+            write_file(world, &paths, (slot, superblock.file_bytes), groups).await?;
         }
-        if later.is_empty() {
-            Entry::CleanShutdown { sequence: ring.next.sequence }.encode(&mut marks);
-            mark_count += 1;
-        }
-        ring.write(&marks, mark_count, now).await?;
-        rest = later;
-        if rest.is_empty() {
-            break;
-        }
-    }
-    let end = ring.next;
-    let ring_files = ring.finish().await?;
+        Ok(())
+    });
+    all(writers).await?;
+    let Ring { next: end, files: ring_files, .. } = ring.into_inner();
     let mut records = checkpoint::Writer::default();
     for (log, id) in numbered() {
         let mut state = log.with_state(Clone::clone);
@@ -141,34 +123,82 @@ pub(super) async fn make(
     disk.sync_dir(&paths.shard).await
 }
 
-/// A ring that is written from its beginning, each file once.
+/// Makes a file of the ring that begins with these groups, if any; all but its name is durable when this returns.
+async fn write_file(
+    world: &World,
+    paths: &Paths,
+    (slot, file_bytes): (u32, u64),
+    groups: Vec<Chunk>,
+) -> io::Result<()> {
+    if groups.is_empty() {
+        return init::make_ring_file(world, paths, slot, file_bytes).await;
+    }
+    let file = init::begin_ring_file(&world.disk(), paths, slot, file_bytes).await?;
+    let mut at = 0;
+    for group in groups {
+        file.write_chunk(&group, 0..group.len(), at).await?;
+        at += group.len() as u64;
+    }
+    init::finish_ring_file(file, at..file_bytes).await
+}
+
+/// What a ring holds that is written from its beginning, file by file.
 struct Ring<'a> {
     world: &'a World,
-    disk: &'a Disk,
-    paths: &'a Paths,
     journal: JournalId,
     file_bytes: u64,
-    /// The file that is being written, and how far.
-    slot: u32,
-    at: u64,
-    file: Option<File>,
+    group_bytes: usize,
+    /// What the first group says, until it is made.
+    opening: Option<Entry<'static>>,
+    /// What is in no group yet; `None` once the last one is made.
+    rest: Option<&'a [Owed<'a>]>,
+    /// Files so far, and those without groups that are to follow.
+    files: u32,
+    unused: u32,
     next: Anchor,
     rows: Vec<TableRow>,
 }
 
 impl Ring<'_> {
-    /// Writes a group of some encoded entries, and what segments lack.
-    async fn write(&mut self, marks: &[u8], mark_count: u32, owed: &[Owed<'_>]) -> io::Result<()> {
-        let table_bytes = self.rows.len() * TABLE_ROW_BYTES;
-        let entries: usize = owed.iter().map(Owed::entry_bytes).sum();
-        let payload_bytes = table_bytes + marks.len() + entries;
-        let mut group = self.world.chunk(GROUP_HEADER_BYTES + payload_bytes);
+    /// The slot of the next file, and its groups.
+    fn next_file(&mut self) -> io::Result<Option<(u32, Vec<Chunk>)>> {
+        if self.rest.is_none() {
+            let Some(unused) = self.unused.checked_sub(1) else { return Ok(None) };
+            self.unused = unused;
+        }
+        let (mut groups, mut at) = (Vec::new(), 0);
+        while let Some(group) = self.next_group(at)? {
+            at += group.len() as u64;
+            groups.push(group);
+        }
+        self.files += 1;
+        Ok(Some((self.files - 1, groups)))
+    }
+
+    /// The next group, unless there is none or it does not fit into the next file at this place.
+    fn next_group(&mut self, at: u64) -> io::Result<Option<Chunk>> {
+        let Some(rest) = self.rest else { return Ok(None) };
+        let mut bytes = 0;
+        let fits = |owed: &&Owed<'_>| {
+            bytes += owed.entry_bytes();
+            bytes <= self.group_bytes
+        };
+        // One alone may be a little more.
+        let count = rest.iter().take_while(fits).count().max(1).min(rest.len());
+        let (owed, later) = rest.split_at(count);
+        let closing =
+            later.is_empty().then_some(Entry::CleanShutdown { sequence: self.next.sequence });
+        let marks: Vec<&Entry<'_>> = self.opening.iter().chain(&closing).collect();
         let mut front = vec![0; GROUP_HEADER_BYTES];
-        let rows = owed.iter().map(|Owed { run, .. }| run);
-        let rows = rows.map(|run| TableRow { log: run.log, first: run.first, next: run.next });
-        let before = std::mem::replace(&mut self.rows, rows.collect());
-        before.iter().for_each(|row| row.encode(&mut front));
-        front.put(marks);
+        self.rows.iter().for_each(|row| row.encode(&mut front));
+        marks.iter().for_each(|mark| mark.encode(&mut front));
+        let entries: usize = owed.iter().map(Owed::entry_bytes).sum();
+        let payload_bytes = front.len() - GROUP_HEADER_BYTES + entries;
+        let group_bytes = u64::from(group_blocks(payload_bytes)) * u64::from(BLOCK_BYTES);
+        if at > 0 && at + group_bytes > self.file_bytes {
+            return Ok(None);
+        }
+        let mut group = self.world.chunk(GROUP_HEADER_BYTES + payload_bytes);
         let push = |bytes: &[u8]| group.push(bytes).map(drop).map_err(io::Error::other);
         push(&front)?;
         for Owed { log, run, range } in owed {
@@ -180,56 +210,26 @@ impl Ring<'_> {
             pushed.unwrap_or(Ok(()))?;
         }
         group.pad_to_block();
-        let group_bytes = u64::from(group_blocks(payload_bytes)) * u64::from(BLOCK_BYTES);
-        if self.at + group_bytes > self.file_bytes {
-            self.finish_file().await?;
-        }
-        let position = u64::from(self.slot) * self.file_bytes + self.at;
         let mut header = GroupHeader {
-            position,
+            position: u64::from(self.files) * self.file_bytes + at,
             sequence: self.next.sequence,
             incarnation: INCARNATION,
-            slot: self.slot,
+            slot: self.files,
             payload_bytes: payload_bytes as u32,
             prev_hash: self.next.prev_hash,
             durable_upto: 0,
-            previous_count: before.len() as u32,
-            entry_count: mark_count + owed.len() as u32,
+            previous_count: self.rows.len() as u32,
+            entry_count: (marks.len() + owed.len()) as u32,
             wall_ms: self.world.wall_ms(),
             hash: 0,
         };
         let bytes = group.unique().expect("nobody else has seen the group yet");
         let prev_hash = header.seal(&self.journal, bytes);
-        let file = match self.file.take() {
-            Some(file) => file,
-            None => {
-                init::begin_ring_file(self.disk, self.paths, self.slot, self.file_bytes).await?
-            }
-        };
-        file.write_chunk(&group, 0..group.len(), self.at).await?;
-        self.file = Some(file);
-        self.at += group_bytes;
         self.next = Anchor { position: header.end(), sequence: self.next.sequence + 1, prev_hash };
-        Ok(())
-    }
-
-    async fn finish_file(&mut self) -> io::Result<()> {
-        if let Some(file) = self.file.take() {
-            init::finish_ring_file(file, self.at..self.file_bytes).await?;
-            self.slot += 1;
-            self.at = 0;
-        }
-        Ok(())
-    }
-
-    /// Adds files for what comes next; returns how many there are.
-    async fn finish(mut self) -> io::Result<u32> {
-        self.finish_file().await?;
-        // With the last one that was written it has what any new ring has.
-        let files = self.slot - 1 + SLOTS_AT_START;
-        for slot in self.slot..files {
-            init::make_ring_file(self.world, self.paths, slot, self.file_bytes).await?;
-        }
-        Ok(files)
+        let rows = owed.iter().map(|Owed { run, .. }| run);
+        self.rows =
+            rows.map(|run| TableRow { log: run.log, first: run.first, next: run.next }).collect();
+        (self.opening, self.rest) = (None, closing.is_none().then_some(later));
+        Ok(Some(group))
     }
 }
