@@ -21,7 +21,8 @@ mod files;
 mod record;
 
 pub use files::{
-    ClientAuth, Contents, Files, FilesError, Identity, MEMBER, Members, Source, Trust, Version,
+    CipherSuite, ClientAuth, Contents, Files, FilesError, Identity, MEMBER, Members, Source, Trust,
+    Version,
 };
 pub use record::{Receiver, Sender};
 

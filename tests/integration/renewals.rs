@@ -200,6 +200,30 @@ fn s26_old_versions_and_certificates_that_have_run_out_are_refused() {
 }
 
 #[test]
+fn s26_a_listener_chooses_among_the_cipher_suites_that_it_names() {
+    if is_foreign() {
+        return;
+    }
+    let lines = "certificate = \"server.crt\"\nkey = \"server.key\"\n\
+                 cipher-suites = [\"TLS_AES_128_GCM_SHA256\", \"TLS_AES_256_GCM_SHA384\"]";
+    let (mut fixture, port) = prepare("ciphers", lines);
+    let ours = Authority::new(&fixture.dir, "ours").unwrap();
+    ours.certificate("server").unwrap();
+    fixture.launch();
+    // This client likes the longer key best.
+    let stream = Client::trusting(&ours.file("ours")).unwrap().connect(port).unwrap();
+    let agreed = stream.conn.negotiated_cipher_suite().unwrap().suite();
+    assert_eq!(agreed.as_str(), Some("TLS13_AES_128_GCM_SHA256"));
+    Wire::over(stream).ping().unwrap();
+    let mut older = Wire::connect(port).unwrap();
+    older.send(&hello(3, GOOD_CIPHER)).unwrap();
+    let mut answer = [0];
+    older.stream.read_exact(&mut answer).unwrap();
+    assert_eq!(answer, [21], "TLS 1.2 gets an alert");
+    fixture.finish();
+}
+
+#[test]
 fn s26_a_certificate_that_is_revoked_is_refused_without_a_restart() {
     if is_foreign() {
         return;

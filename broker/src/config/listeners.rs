@@ -51,6 +51,9 @@ pub struct FileListener {
     pub client_ca: Option<PathBuf>,
     /// Their certificate revocation lists, in PEM.
     pub client_crl: Option<PathBuf>,
+    /// The cipher suites that are allowed, the most wanted first: Kafka's `ssl.cipher.suites`. By default all.
+    #[serde(default)]
+    pub cipher_suites: Vec<String>,
     /// Which user a certificate stands for: Kafka's `ssl.principal.mapping.rules`.
     pub principal_mapping: Option<String>,
     /// How clients may log in, by the names of SASL; by default all that is safe here.
@@ -316,6 +319,11 @@ impl FileListener {
         }
         let has_tls = matches!(self.protocol, Protocol::Ssl | Protocol::SaslSsl);
         let has_logins = matches!(self.protocol, Protocol::SaslPlaintext | Protocol::SaslSsl);
+        if !has_tls && !self.cipher_suites.is_empty() {
+            return Err(unfit("`cipher-suites` is for SSL and SASL_SSL"));
+        }
+        let cipher_suites: Result<_, String> =
+            self.cipher_suites.iter().map(|it| it.parse()).collect();
         let tls = match (has_tls, self.source(folder).map_err(unfit)?) {
             (true, Some(source)) => Some(Files {
                 source,
@@ -326,6 +334,7 @@ impl FileListener {
                 },
                 client_ca: self.client_ca.map(|path| folder.join(path)),
                 client_crl: self.client_crl.map(|path| folder.join(path)),
+                cipher_suites: cipher_suites.map_err(|reason| unfit(&reason))?,
             }),
             (true, None) => {
                 return Err(unfit("TLS needs `certificate` and `key`, or a `keystore`"));

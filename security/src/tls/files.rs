@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::sync::Arc;
 
 use ring::digest;
@@ -12,7 +13,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite};
 use webpki::{BorrowedCertRevocationList, CertRevocationList};
 
 use crate::nodes::Nodes;
@@ -45,6 +46,29 @@ pub struct Files {
     /// Certificate revocation lists (RFC 5280, section 5) in PEM, one of each authority in a client's chain. A client of whose
     /// chain they say nothing is refused, too.
     pub client_crl: Option<PathBuf>,
+    /// The cipher suites that are allowed, the most wanted first. Without any: all that there are, and the client chooses.
+    pub cipher_suites: Vec<CipherSuite>,
+}
+
+/// A cipher suite by its name at IANA, which is Java's, too: `TLS_AES_256_GCM_SHA384`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct CipherSuite(SupportedCipherSuite);
+
+impl Eq for CipherSuite {}
+
+impl FromStr for CipherSuite {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let name = |suite: &SupportedCipherSuite| {
+            suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
+        };
+        let known = &provider().cipher_suites;
+        known.iter().find(|suite| name(suite) == text).copied().map(Self).ok_or_else(|| {
+            let names: Vec<String> = known.iter().map(name).collect();
+            format!("there is no cipher suite {text:?}; there are {}", names.join(", "))
+        })
+    }
 }
 
 /// Where a certificate is, those that lead from it to an authority, and its private key.
@@ -181,7 +205,11 @@ impl Files {
     fn identity(&self, contents: &Contents) -> Result<Identity, FilesError> {
         let (certificate, key_file) = self.source.files();
         let (chain, key) = self.source.open(&contents.first, &contents.second)?;
-        let builder = ServerConfig::builder_with_provider(provider())
+        let mut ciphers = Arc::unwrap_or_clone(provider());
+        if !self.cipher_suites.is_empty() {
+            ciphers.cipher_suites = self.cipher_suites.iter().map(|suite| suite.0).collect();
+        }
+        let builder = ServerConfig::builder_with_provider(Arc::new(ciphers))
             .with_safe_default_protocol_versions()
             .map_err(|error| unfit(certificate, error))?;
         let builder = match (self.client_auth, &self.client_ca, &contents.authorities) {
@@ -211,6 +239,7 @@ impl Files {
         let mut config = builder.with_single_cert(chain, key).map_err(|error| {
             unfit(key_file, format!("it does not fit the certificate: {error}"))
         })?;
+        config.ignore_client_order = !self.cipher_suites.is_empty();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         if self.client_auth == ClientAuth::None {
             // Whoever comes back is spared half of the handshake. A client's certificate would not be looked at again.

@@ -57,6 +57,7 @@ fn setting(client_auth: ClientAuth) -> Setting {
             client_auth,
             client_ca: Some("/tls/ca.pem".into()),
             client_crl: None,
+            cipher_suites: Vec::new(),
         },
         ca: ours.pem().into_bytes(),
         server: issue(&ours, "server"),
