@@ -259,9 +259,15 @@ async fn settings(admin: &Admin, group: &str, all: bool) -> Result<Vec<ConfigEnt
 }
 
 async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    let queue = args.settings.iter().rfind(|(key, _)| key == share::QUEUE).map(|it| it.1.clone());
     let changes = changes(args.settings, args.reset);
-    Admin::new(cluster).alter_group_configs(&args.name, &changes).await?;
-    say(out, &format!("changed {} settings of group {}", changes.len(), args.name))
+    admin.alter_group_configs(&args.name, &changes).await?;
+    say(out, &format!("changed {} settings of group {}", changes.len(), args.name))?;
+    match queue.filter(|topic| !topic.is_empty()) {
+        Some(topic) => share::warning(&admin, &topic).await?.map_or(Ok(()), |it| say(out, &it)),
+        None => Ok(()),
+    }
 }
 
 /// Every partition that the group has read, or that a member holds.

@@ -8,7 +8,10 @@ use crate::topic::new_table;
 use crate::unread::{self, Oldest, human_span};
 
 /// The setting that names the topic for records which are given up.
-const QUEUE: &str = "errors.deadletterqueue.topic.name";
+pub(super) const QUEUE: &str = "errors.deadletterqueue.topic.name";
+/// The topic's setting that allows it, and how brokers want its name to begin by default.
+const ALLOWS: &str = "errors.deadletterqueue.group.enable";
+const PREFIX: &str = "dlq.";
 
 /// One partition of the group.
 struct Progress {
@@ -30,6 +33,7 @@ struct Queue {
     topic: String,
     /// How many records are in it, of any group; `None` if there is no such topic.
     records: Option<i64>,
+    warning: Option<String>,
 }
 
 /// Describes one group, which has these settings, in JSON and in text.
@@ -70,10 +74,11 @@ async fn progress(
 async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, CliError> {
     let named = configs.iter().find(|entry| entry.name == QUEUE).and_then(|it| it.value.clone());
     let Some(topic) = named.filter(|name| !name.is_empty()) else { return Ok(None) };
+    let warning = warning(admin, &topic).await?;
     let view = match admin.describe_topic(&topic).await {
         Ok(view) => view,
         Err(ClientError::NoSuchTopic(_) | ClientError::Refused { .. }) => {
-            return Ok(Some(Queue { topic, records: None }));
+            return Ok(Some(Queue { topic, records: None, warning }));
         }
         Err(error) => return Err(error.into()),
     };
@@ -85,7 +90,29 @@ async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, 
         };
         records += find(OffsetQuery::Latest).await? - find(OffsetQuery::Earliest).await?;
     }
-    Ok(Some(Queue { topic, records: Some(records) }))
+    Ok(Some(Queue { topic, records: Some(records), warning }))
+}
+
+/// Why records that are given up may never get to this topic. As in Kafka a group takes any name, and its members hear nothing of it.
+pub(super) async fn warning(admin: &Admin, topic: &str) -> Result<Option<String>, CliError> {
+    let allows = |entry: &ConfigEntry| {
+        entry.name == ALLOWS
+            && entry.value.as_ref().is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    };
+    let unless = match admin.describe_configs(topic).await {
+        Ok(configs) if !configs.iter().any(allows) => {
+            format!("it allows them: corelog topic alter {topic} --set {ALLOWS}=true")
+        }
+        Err(ClientError::NoSuchTopic(_)) => {
+            format!("brokers make it, or you do: corelog topic create {topic} --set {ALLOWS}=true")
+        }
+        Ok(_) | Err(ClientError::Refused { .. }) if topic.starts_with(PREFIX) => return Ok(None),
+        Ok(_) | Err(ClientError::Refused { .. }) => {
+            format!("the brokers' {QUEUE}.prefix fits its name; by default that is {PREFIX}")
+        }
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Some(format!("warning: dead letters for {topic} are dropped unless {unless}")))
 }
 
 fn json(
@@ -146,14 +173,17 @@ fn text(view: &GroupView, progress: &[Progress], queue: Option<&Queue>, now_ms: 
     }
     match queue {
         None => {}
-        Some(Queue { topic, records: Some(records) }) => {
+        Some(Queue { topic, records: Some(records), .. }) => {
             text.push_str(&format!("\ndead letters go to {topic}: {records} records there"));
         }
-        Some(Queue { topic, records: None }) => {
+        Some(Queue { topic, records: None, .. }) => {
             text.push_str(&format!(
                 "\ndead letters go to {topic}, which is not there, or not for you to see"
             ));
         }
+    }
+    if let Some(warning) = queue.and_then(|it| it.warning.as_ref()) {
+        text.push_str(&format!("\n{warning}"));
     }
     if !progress.is_empty() {
         text.push_str(&format!("\n{}", partitions_text(progress, now_ms)));

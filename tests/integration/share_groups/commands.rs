@@ -111,6 +111,34 @@ fn settings_of_a_group_are_changed_and_shown_by_commands() {
 }
 
 #[test]
+fn commands_warn_of_a_queue_that_would_get_no_dead_letters() {
+    if is_foreign() {
+        return;
+    }
+    let (server, mut client) = begin(&[]);
+    let _one = Member::join(&server, "one");
+    let allowed = [("errors.deadletterqueue.group.enable", "true")];
+    for (topic, settings) in [("dlq.good", &allowed[..]), ("dlq.shut", &[]), ("t.dlq", &allowed)] {
+        assert_eq!(client.create(topic, 1, settings), ErrorCode::None);
+    }
+    for (topic, hint) in [
+        ("dlq.good", None),
+        ("dlq.shut", Some("corelog topic alter dlq.shut")),
+        ("dlq.none", Some("corelog topic create dlq.none")),
+        ("t.dlq", Some("errors.deadletterqueue.topic.name.prefix")),
+    ] {
+        let setting = format!("errors.deadletterqueue.topic.name={topic}");
+        for command in
+            [&["group", "alter", "g", "--set", &setting][..], &["group", "describe", "g"]]
+        {
+            let text = said(&server, command);
+            let is_right = hint.map_or(!text.contains("warning"), |hint| text.contains(hint));
+            assert!(is_right, "{command:?}: {text}");
+        }
+    }
+}
+
+#[test]
 fn what_was_not_written_out_goes_to_others() {
     if is_foreign() {
         return;
