@@ -262,4 +262,12 @@ impl Sender {
             SenderKind::Sim(sender) => sender.shutdown(how),
         }
     }
+
+    /// Ends the connection so that the peer reads an error, not an end (TCP's RST). What is under way may be lost.
+    pub fn reset(&self) {
+        match &self.0 {
+            SenderKind::Real(sender) => sender.reset(),
+            SenderKind::Sim(sender) => sender.reset(),
+        }
+    }
 }

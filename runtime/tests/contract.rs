@@ -354,6 +354,18 @@ fn a_shut_down_connection_ends_the_other_side() {
 }
 
 #[test]
+fn a_reset_is_an_error_for_the_other_side() {
+    check(|world, _| async move {
+        let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
+        let (mut far, _open) = world.connect(listener.local_addr()).await.unwrap().split();
+        let (_receiver, sender) = listener.accept().await.unwrap().split();
+        sender.reset();
+        let error = far.read(&mut [0; 8]).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+    });
+}
+
+#[test]
 fn time_passes_and_timeouts_end_waits() {
     check(|world, _| async move {
         let before = world.now();

@@ -78,4 +78,12 @@ impl Sender {
             Self::Tls(sender) => sender.end().await,
         }
     }
+
+    /// As [`runtime::Sender::reset`].
+    pub fn reset(&self) {
+        match self {
+            Self::Plain(sender) => sender.reset(),
+            Self::Tls(sender) => sender.reset(),
+        }
+    }
 }

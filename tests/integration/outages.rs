@@ -1,7 +1,7 @@
 //! What clients are told while a broker is away for a moment, so that none of them makes more of it than it is.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use tests::cluster::{Cluster, Shape};
 use tests::layout::{self, Partition};
 use tests::place;
 use tests::seeded::Seeded;
-use tests::wire::Wire;
+use tests::wire::{Bytes, METADATA, Wire};
 
 use crate::fixture::{Fixture, is_foreign, now_ms};
 use crate::wire::{batch, idempotent};
@@ -64,6 +64,39 @@ fn finish(mut cluster: Cluster, lead: usize) {
     cluster.brokers[lead].stop().unwrap();
     cluster.coordinators[0].stop().unwrap();
     fs::remove_dir_all(&cluster.dir).unwrap();
+}
+
+/// franz-go fails its records when a connection ends in order before its first request was answered, but not when it is reset.
+#[test]
+fn a_broker_that_is_cut_off_or_stops_resets_new_connections() {
+    let Some(mut cluster) = two("resets") else { return };
+    let (lead, follow) = places(&cluster);
+    let port = cluster.brokers[lead].plan.kafka;
+    let greeted = || {
+        let mut wire = Wire::connect(port).unwrap();
+        wire.ping().unwrap();
+        wire
+    };
+    let ask = |wire: &mut Wire| {
+        wire.call(METADATA, 1, &Bytes::default().i32(0)).err().map(|it| it.kind())
+    };
+    let (mut used, mut unused) = (greeted(), greeted());
+    assert_eq!(ask(&mut used), None);
+    // The coordinator first, or it would take the follower out of the in-sync set.
+    cluster.coordinators[0].kill().unwrap();
+    cluster.brokers[follow].kill().unwrap();
+    let mut ended = None;
+    crate::retention::until("it notices that it is alone", || {
+        ended = ask(&mut greeted());
+        ended.is_some()
+    });
+    assert_eq!(ended, Some(ErrorKind::ConnectionReset));
+    cluster.coordinators[0].start().unwrap();
+    crate::retention::until("it is heard again", || ask(&mut greeted()).is_none());
+    finish(cluster, lead);
+    let end = |wire: &mut Wire| wire.answer().err().map(|it| it.kind());
+    assert_eq!(end(&mut unused), Some(ErrorKind::ConnectionReset));
+    assert_eq!(end(&mut used), Some(ErrorKind::UnexpectedEof));
 }
 
 /// The brokers that clients are told of at each moment are those that Apache Kafka names: one that has stopped is missing

@@ -68,6 +68,8 @@ pub(crate) struct Connection {
     changed: Notify,
     reading: Cell<bool>,
     sending: Cell<bool>,
+    /// Whether nothing but ApiVersions was answered so far.
+    is_unused: Cell<bool>,
     pulse: registry::Pulse,
     /// Who waits for the answers.
     pub(crate) client: Rc<Patience>,
@@ -155,6 +157,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         changed: Notify::new(),
         reading: Cell::new(true),
         sending: Cell::new(true),
+        is_unused: Cell::new(true),
         pulse,
         client: Rc::default(),
         greeted: Cell::new(false),
@@ -309,11 +312,16 @@ impl Connection {
 
     async fn handle(self: &Rc<Self>, frame: Bytes) -> Result<(), String> {
         let arrived = self.shard.world.now();
+        let is_first_use =
+            self.is_unused.get() && (self.is_native || !kafka::is_api_versions(&frame));
         let handled = match self.is_native {
             false => kafka::handle(self, frame.slice(frame::PREFIX_BYTES..), arrived).await,
             true => native::handle(self, frame, arrived).await,
         };
         self.shard.metrics.add(Count::Requests, 1);
+        if is_first_use && !matches!(handled, Handled::Close(_)) {
+            self.is_unused.set(false);
+        }
         match handled {
             Handled::Owe(pending, stage) => self.owe(pending, stage, arrived),
             Handled::Silent => {}
@@ -423,7 +431,13 @@ impl Connection {
         self.sending.set(false);
         self.owed.borrow_mut().clear();
         self.changed.notify_all();
-        sender.end().await;
+        // franz-go takes an end before the first real answer for a missing login, and fails all the records that it holds. After
+        // a reset it asks another broker.
+        let is_away = self.shard.is_stopping() || self.shard.view.is_cut_off();
+        match self.is_unused.get() && is_away {
+            true => sender.reset(),
+            false => sender.end().await,
+        }
     }
 
     /// The oldest unanswered request, or none once the reader has left and all is answered.

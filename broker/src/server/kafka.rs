@@ -264,6 +264,12 @@ pub(crate) fn records_at(front: &[u8]) -> Option<usize> {
     Some(body_at + ProduceWalk::first_records_at(reader, header.version)?)
 }
 
+/// Whether a frame, with its length, asks what versions there are.
+pub(crate) fn is_api_versions(frame: &[u8]) -> bool {
+    let key = Api::ApiVersions.key().to_be_bytes();
+    frame.get(PREFIX_BYTES..).is_some_and(|header| header.starts_with(&key))
+}
+
 /// Handles one frame, length prefix removed.
 pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: Nanos) -> Handled {
     if let Some(login) = connection.login.as_ref().filter(|login| login.is_bare()) {

@@ -275,4 +275,7 @@ impl Sender {
     pub(crate) fn shutdown(&self, how: Shutdown) {
         self.0.shutdown(how);
     }
+    pub(crate) fn reset(&self) {
+        socket::reset(self.0.watched.raw());
+    }
 }

@@ -520,4 +520,7 @@ impl Sender {
     pub(crate) fn shutdown(&self, how: Shutdown) {
         self.0.connection.shutdown(self.0.end, how);
     }
+    pub(crate) fn reset(&self) {
+        self.0.connection.reset();
+    }
 }

@@ -389,6 +389,11 @@ impl Sender {
         self.inner.shutdown(Shutdown::Both);
     }
 
+    /// As [`runtime::Sender::reset`].
+    pub fn reset(&self) {
+        self.inner.reset();
+    }
+
     fn seal(&mut self, typ: ContentType, payload: OutboundChunks<'_>) -> io::Result<Vec<u8>> {
         let version = ProtocolVersion::TLSv1_2;
         let message = OutboundPlainMessage { typ, version, payload };

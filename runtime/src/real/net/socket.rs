@@ -81,6 +81,17 @@ pub(super) fn shutdown(socket: RawFd, how: Shutdown) {
     unsafe { libc::shutdown(socket, how) };
 }
 
+/// Sends a reset now, whoever else holds the socket: to connect to no address is how Linux is told to abort a connection.
+pub(super) fn reset(socket: RawFd) {
+    let nowhere =
+        libc::sockaddr { sa_family: libc::AF_UNSPEC as libc::sa_family_t, sa_data: [0; 14] };
+    let bytes = size_of::<libc::sockaddr>() as libc::socklen_t;
+    // SAFETY: a system call on a descriptor its owner keeps open, which only reads an address of that size.
+    if unsafe { libc::connect(socket, &raw const nowhere, bytes) } != 0 {
+        shutdown(socket, Shutdown::Both);
+    }
+}
+
 pub(in crate::real) fn set_option(
     socket: &OwnedFd,
     level: i32,
