@@ -132,6 +132,31 @@ fn a_queue_that_stays_away_does_not_fill_the_window_for_good() {
 }
 
 #[test]
+fn a_few_letters_wait_for_their_queue_however_long_it_is_away() {
+    // It waits for the half minute, too.
+    if std::env::var_os("CORELOG_QUICK").is_some() {
+        return;
+    }
+    let Some((mut cluster, [mut client, _])) = two("letters-wait", "dlq.t") else { return };
+    let earliest = ("share.auto.offset.reset", "earliest");
+    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
+    produce(&mut client, 3);
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    cluster.brokers[1].kill().unwrap();
+    assert_eq!(one.acknowledge(&[(0, 2, REJECT)]), ErrorCode::None);
+    let deadline = Instant::now() + 3 * PATIENCE;
+    one.wait_ms = 500;
+    while !std::fs::read_to_string(&cluster.brokers[0].plan.log).unwrap().contains("letters wait") {
+        assert!(one.fetch(3).is_empty() && Instant::now() < deadline, "nobody is told");
+    }
+    cluster.brokers[1].start().unwrap();
+    let mut other = Client::connect(cluster.brokers[1].plan.kafka);
+    assert_eq!(letters(&mut other, "dlq.t", 3).len(), 3);
+    end_cluster(cluster);
+}
+
+#[test]
 fn a_group_can_be_deleted_after_a_topic_that_it_has_read() {
     let Some((cluster, [mut client, _])) = two("topic-first", STATES) else { return };
     let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");

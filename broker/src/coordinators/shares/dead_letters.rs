@@ -37,7 +37,7 @@ use crate::shard::settings;
 /// The first pause before a queue that cannot be written to is tried again; each is twice as long as the one before.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(5);
-/// So often it is tried: for about half a minute, as in Kafka.
+/// So often it is tried before any letter is given up: for about half a minute, as in Kafka.
 const TRIES_MAX: u32 = 10;
 /// Letters of one batch, and the bytes of records after which no more are added.
 const LETTERS_MAX: i64 = 500;
@@ -221,18 +221,22 @@ async fn deliver(
                 return Err(ErrorCode::InvalidTopicException);
             }
         };
-        // Letters wait for their turn as long as there is room for them. When there is none, and patience has not helped the
-        // ones before, the group comes first.
-        let is_urgent = |window: &Window| share.queue_is_away.get() && window.is_crowded();
         let is_away = written.is_err_and(ErrorCode::retriable);
-        let may_wait = tries < TRIES_MAX && share.look(is_urgent) != Some(true);
-        if !is_away || !may_wait || shard.is_stopping() {
-            share.queue_is_away.set(is_away);
+        let is_overdue = is_away && (tries >= TRIES_MAX || share.queue_is_away.get());
+        if !share.queue_is_away.replace(is_overdue) && is_overdue {
+            tracing::warn!(group = %share.key.group, queue = %name, "the dead-letter queue cannot be written to; letters wait while there is room");
+        }
+        // Letters wait as long as there is room for them. When there is none, and patience has not helped, the group comes first.
+        let is_urgent = |window: &Window| is_overdue && window.is_crowded();
+        let settings = share.settings(shard);
+        let is_wanted = settings.dead_letters.as_ref().is_some_and(|it| *it.topic == *name);
+        let is_over = is_overdue && !(is_wanted && share.goes_on());
+        if !is_away || is_over || share.look(is_urgent) == Some(true) || shard.is_stopping() {
             return written;
         }
         let cut_short = or(shard.until_stopping(), share.until(is_urgent));
         let _either_way = shard.world.timeout(pause, cut_short).await;
-        (tries, pause) = (tries + 1, (pause * 2).min(AGAIN_MAX));
+        (tries, pause) = (TRIES_MAX.min(tries + 1), (pause * 2).min(AGAIN_MAX));
     }
 }
 

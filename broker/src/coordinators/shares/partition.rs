@@ -45,7 +45,7 @@ pub(crate) struct SharePartition {
     is_writing: Cell<bool>,
     /// Whether somebody copies records that were given up.
     is_archiving: Cell<bool>,
-    /// Whether the last dead letters were given up for want of a queue that takes them.
+    /// Whether the queue has taken no dead letters for half a minute.
     pub(super) queue_is_away: Cell<bool>,
     timer: Cell<Timer>,
     /// The phase, the window or what is written has changed.
