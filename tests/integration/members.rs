@@ -65,6 +65,26 @@ fn speak_as_others(dir: &Path, coordinator: u16, broker: u16) {
     assert!(is_refused(coordinator, &[], &|it| greeting.encode(2, it)));
 }
 
+/// With the certificate of coordinator 2, at coordinator 1.
+fn name_the_disk_of_another(dir: &Path, coordinator: u16) {
+    let file = |name: &str| dir.join("members").join(name);
+    let own =
+        Certificate { certificate: file("coordinator-2.pem"), key: file("coordinator-2.key") };
+    let client = Client::showing(&file("ca.pem"), &own).unwrap();
+    let mut peer = Peer::over(client.connect(coordinator).unwrap());
+    let mut greet = |disk| {
+        let greeting =
+            Greeting { id: 2, disk, address: "127.0.0.1:1", cluster_id: None, quorum: "" };
+        peer.ask(&[], |encoder| greeting.encode(2, encoder).map(<[u8]>::to_vec))
+    };
+    let answer = greet(7);
+    let other = Greeting::read_answer(&Frame::parse(&answer).unwrap()).unwrap().disk;
+    let answer = greet(other);
+    let frame = Frame::parse(&answer).unwrap();
+    let code = Refusal::read(&frame).unwrap().map(|it| it.code);
+    assert_eq!(code, Some(ErrorCode::ClusterAuthorizationFailed));
+}
+
 #[test]
 fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
     if is_foreign() {
@@ -72,8 +92,10 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
     }
     let dir = place::scratch("members").unwrap();
     // The last one is for any id.
-    let (made, said) =
-        corelog(&["cluster", "certificates", "coordinator-1", "broker-1", "b2"], &dir);
+    let (made, said) = corelog(
+        &["cluster", "certificates", "coordinator-1", "coordinator-2", "broker-1", "b2"],
+        &dir,
+    );
     assert!(made, "{said}");
     let mut seeded = Seeded::new(u64::from(std::process::id()) ^ 0x6d65_6d62);
     let mut plan = |name: &str, role: Role| {
@@ -141,6 +163,7 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
     refused.wait().unwrap();
     assert!(described && !said.contains(&stranger.kafka.to_string()), "{said}");
     speak_as_others(&dir, coordinator.native, second.native);
+    name_the_disk_of_another(&dir, coordinator.native);
     for member in running.into_iter().rev() {
         assert!(member.stop().unwrap().success());
     }

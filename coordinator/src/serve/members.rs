@@ -45,9 +45,16 @@ impl Connection {
         self.nodes.check(Node::Coordinator(greeting.id)).map_err(impostor)?;
         if let Some(controller) = &*self.server.controller.borrow() {
             let node = &controller.node;
-            node.hear(greeting.disk);
             let member = Member { id: greeting.id, address: greeting.address.to_owned() };
             let known = node.state.borrow().members.known.get(&greeting.disk).cloned();
+            // A disk keeps its number. Else one certificate could take the votes of others, too.
+            if let Some(owner) = known.as_ref().filter(|known| known.id != member.id) {
+                let (id, owner) = (member.id, owner.id);
+                return Err(impostor(format!(
+                    "coordinator {id} names the disk of coordinator {owner}"
+                )));
+            }
+            node.hear(greeting.disk);
             if known.as_ref() != Some(&member) {
                 // One that has moved is answered where it is now, before the quorum has agreed on it.
                 if known.is_some() {
