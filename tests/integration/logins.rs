@@ -30,6 +30,7 @@ fn start(name: &str, more: &str) -> (Fixture, u16) {
     );
     let mut fixture = Fixture::prepare(name, &config);
     std::fs::write(fixture.dir.join("alice.password"), PASSWORD).unwrap();
+    std::fs::write(fixture.dir.join("short.password"), "pw").unwrap();
     fixture.launch();
     (fixture, port)
 }
@@ -249,6 +250,21 @@ fn s7_behind_the_older_handshake_a_request_is_no_login() {
     assert_eq!(choose_bare(&mut wire), 0);
     assert!(wire.call(METADATA, 1, &Bytes::default().i32(0)).is_err());
     assert_eq!(choose_bare(&mut log_in(port)), 35, "nobody logs in again that way");
+    fixture.finish();
+}
+
+#[test]
+fn a_bare_login_may_be_shorter_than_any_request() {
+    if is_foreign() {
+        return;
+    }
+    let (fixture, port) = start("short", "[users.bo]\npassword-file = \"short.password\"\n");
+    let mut wire = Wire::connect(port).unwrap();
+    let chosen = wire.call(SASL_HANDSHAKE, 0, &Bytes::default().text("PLAIN"));
+    assert_eq!(chosen.unwrap().i16().unwrap(), 0);
+    wire.send(&Bytes::default().block(&plain("bo", "pw")).0).unwrap();
+    assert!(wire.answer().unwrap().left().is_empty());
+    wire.call(METADATA, 1, &Bytes::default().i32(0)).unwrap();
     fixture.finish();
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::{or, poll_once};
-use protocol::frame;
+use protocol::frame::{self, FrameError};
 use runtime::sync::Notify;
 use runtime::{Nanos, Stream, TaskClass};
 use security::nodes::Nodes;
@@ -258,7 +258,15 @@ impl Connection {
         match self.is_native {
             false => {
                 let Some((prefix, _)) = buffer.split_first_chunk() else { return Ok(None) };
+                // A bare message of a login has no header, and may be shorter than any request.
+                let is_bare = || self.login.as_ref().is_some_and(|login| login.is_bare());
                 frame::request_bytes(*prefix, max_bytes as usize)
+                    .or_else(|error| match error {
+                        FrameError::TooSmall(bytes @ 1..) if is_bare() => {
+                            Ok(bytes.unsigned_abs() as usize)
+                        }
+                        error => Err(error),
+                    })
                     .map(|bytes| Some(frame::PREFIX_BYTES + bytes))
                     .map_err(|error| error.to_string())
             }
