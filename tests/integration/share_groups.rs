@@ -24,7 +24,7 @@ use protocol::kafka::share_group_heartbeat::{
 use protocol::{ErrorCode, TopicId};
 
 use crate::fixture::{is_foreign, now_ms};
-use crate::wire::{Client, Server, batch};
+use crate::wire::{Asked, Client, Server, batch};
 
 mod apart;
 mod beneath;
@@ -35,6 +35,7 @@ mod offsets;
 mod records;
 mod refusals;
 mod sessions;
+mod waiting;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -133,6 +134,12 @@ impl Member {
 
     /// Asks for records, and says what became of others.
     fn fetch_and(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Result<Got, ErrorCode> {
+        let asked = self.ask(records, acks);
+        self.hear(asked)
+    }
+
+    /// The same without waiting for the answer.
+    fn ask(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Asked {
         let partition = ShareFetchPartition {
             acknowledgement_batches: batches(acks),
             ..ShareFetchPartition::default()
@@ -151,8 +158,12 @@ impl Member {
             topics: if names { vec![topic] } else { vec![] },
             ..ShareFetchRequest::default()
         };
-        let answer = self.client.ask(Api::ShareFetch, 2, &request);
         self.epoch += 1;
+        self.client.send(Api::ShareFetch, 2, &request)
+    }
+
+    fn hear(&mut self, asked: Asked) -> Result<Got, ErrorCode> {
+        let answer = self.client.receive(asked);
         let body = answer.read::<ShareFetchResponse<'_>>();
         self.held_back_ms = body.throttle_time_ms;
         read(&body)

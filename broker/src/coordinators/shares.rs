@@ -33,8 +33,10 @@ use states::StatesOf;
 
 mod ask;
 mod dead_letters;
+mod exchange;
 mod fetch;
 mod keeper;
+mod news;
 mod partition;
 mod readers;
 mod records;
@@ -43,8 +45,9 @@ mod settings;
 pub(crate) mod states;
 mod window;
 
-pub(crate) use ask::{Acks, acknowledge, begin, leave, lose, turn};
-pub(crate) use fetch::{Demand, Part, fetch};
+pub(crate) use ask::{Acks, Outcome, acknowledge, leave, lose, turn};
+pub(crate) use exchange::{Exchanged, exchange};
+pub(crate) use fetch::{Demand, Part};
 pub(crate) use keeper::{forget_here, read_here, write_here};
 pub(crate) use sessions::{Changes, FIRST, LAST, Turn, Who};
 pub(crate) use states::{Key, TOPIC};

@@ -280,7 +280,7 @@ pub(crate) fn settled<T>(mut ask: impl FnMut() -> (ErrorCode, T)) -> T {
     }
 }
 
-pub(super) fn delete_topic(client: &mut Client, name: &str) -> ErrorCode {
+pub(crate) fn delete_topic(client: &mut Client, name: &str) -> ErrorCode {
     let topic = DeleteTopicState { name: Some(name), topic_id: TopicId::ZERO };
     let request = DeleteTopicsRequest { topics: vec![topic], ..DeleteTopicsRequest::default() };
     let answer = client.ask(Api::DeleteTopics, 6, &request);

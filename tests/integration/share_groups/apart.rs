@@ -25,7 +25,12 @@ const STATES: &str = "__share_group_state";
 
 /// A cluster of two brokers in which everything is on the first one but the topic `away`; and clients of both.
 fn two(name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
-    let cluster = start_cluster(name, 2, SETTINGS)?;
+    of(2, name, away)
+}
+
+/// The same with so many brokers.
+fn of(brokers: u8, name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
+    let cluster = start_cluster(name, brokers, SETTINGS)?;
     let mut clients = [0, 1].map(|at| Client::connect(cluster.brokers[at].plan.kafka));
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(clients[0].create("t", 1, &[]), ErrorCode::None);
@@ -153,6 +158,101 @@ fn a_few_letters_wait_for_their_queue_however_long_it_is_away() {
     cluster.brokers[1].start().unwrap();
     let mut other = Client::connect(cluster.brokers[1].plan.kafka);
     assert_eq!(letters(&mut other, "dlq.t", 3).len(), 3);
+    end_cluster(cluster);
+}
+
+#[test]
+fn letters_that_wait_go_to_the_queue_that_the_group_names_now() {
+    let Some((mut cluster, [mut client, _])) = two("letters-anew", "dlq.t") else { return };
+    let allowed = [("errors.deadletterqueue.group.enable", "true")];
+    assert_eq!(client.create("dlq.other", 1, &allowed), ErrorCode::None);
+    cluster.prefer(PATIENCE, |it| vec![if it.topic == "dlq.t" { 2 } else { 1 }]).unwrap();
+    let earliest = ("share.auto.offset.reset", "earliest");
+    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
+    produce(&mut client, 3);
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    cluster.brokers[1].kill().unwrap();
+    assert_eq!(one.acknowledge(&[(0, 2, REJECT)]), ErrorCode::None);
+    set(&mut client, &[("errors.deadletterqueue.topic.name", "dlq.other")]);
+    assert_eq!(letters(&mut client, "dlq.other", 3).len(), 3);
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}
+
+#[test]
+fn letters_that_wait_outlast_their_records() {
+    let Some((mut cluster, [mut client, _])) = two("letters-cut", "dlq.t") else { return };
+    let earliest = ("share.auto.offset.reset", "earliest");
+    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
+    produce(&mut client, 3);
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    cluster.brokers[1].kill().unwrap();
+    // The first is on its way already when the others are given up.
+    assert_eq!(one.acknowledge(&[(0, 0, REJECT)]), ErrorCode::None);
+    assert_eq!(one.acknowledge(&[(1, 2, REJECT)]), ErrorCode::None);
+    assert_eq!(offsets::delete_records(&mut client, 3), 3);
+    assert_eq!(one.fetch(3), []);
+    cluster.brokers[1].start().unwrap();
+    assert_eq!(letters(&mut Client::connect(cluster.brokers[1].plan.kafka), "dlq.t", 3).len(), 3);
+    end_cluster(cluster);
+}
+
+#[test]
+fn letters_that_wait_are_left_to_the_next_leader() {
+    let Some((mut cluster, [mut client, _])) = of(3, "letters-left", "") else { return };
+    let place = |leaders: [i64; 2]| {
+        move |it: &Partition| match it.topic.as_str() {
+            "t" => leaders.into(),
+            "dlq.t" => vec![3],
+            _ => vec![1],
+        }
+    };
+    cluster.prefer(PATIENCE, place([2, 1])).unwrap();
+    cluster.await_layout(PATIENCE, |it| it.in_sync.len() == it.replicas.len()).unwrap();
+    cluster.prefer(PATIENCE, place([1, 2])).unwrap();
+    let copies = ("errors.deadletterqueue.copy.record.enable", "true");
+    let earliest = ("share.auto.offset.reset", "earliest");
+    set(&mut client, &[earliest, copies, ("errors.deadletterqueue.topic.name", "dlq.t")]);
+    produce(&mut client, 3);
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    cluster.brokers[2].kill().unwrap();
+    assert_eq!(one.acknowledge_as(-1, &[(0, 2, REJECT)]), ErrorCode::None);
+
+    let plan = cluster.dir.join("hand-over.json");
+    let moved = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[2]}]}"#;
+    std::fs::write(&plan, moved).unwrap();
+    cluster.command(&["reassign", "--plan", &plan.to_string_lossy()]).unwrap();
+    let metric = |name| cluster.brokers[0].plan.metric(name).unwrap();
+    let deadline = Instant::now() + 3 * PATIENCE;
+    while metric("corelog_share_partitions") > 0.0 {
+        assert!(Instant::now() < deadline, "the old leader goes on trying");
+    }
+    assert_eq!(metric("corelog_share_dead_letters_failed_total"), 0.0);
+
+    cluster.brokers[2].start().unwrap();
+    (one.client, one.epoch) = (Client::connect(cluster.brokers[1].plan.kafka), 0);
+    assert_eq!(one.fetch(3), []);
+    let got = letters(&mut Client::connect(cluster.brokers[2].plan.kafka), "dlq.t", 3);
+    assert!(got.len() == 3 && got.iter().all(|(_, value, _)| value.is_some()), "{got:?}");
+    end_cluster(cluster);
+}
+
+#[test]
+fn a_member_that_has_waited_in_line_is_told_that_its_acknowledgement_was_not_written() {
+    let Some((mut cluster, [mut client, _])) = two("line-unwritten", STATES) else { return };
+    set(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    produce(&mut client, 1);
+    let plan = cluster.brokers[0].plan.clone();
+    let [mut one, mut first] =
+        ["one", "first"].map(|id| Member::with(Client::connect(plan.kafka), id));
+    assert_eq!((one.wait_for_some(1), first.fetch(1)), (vec![(0, 0, 1)], vec![]));
+    let _waits = waiting::stand_in_line(&plan, &mut first, 1, &[]);
+    cluster.brokers[1].kill().unwrap();
+    assert_eq!(one.fetch_and(1, &[(0, 0, ACCEPT)]), Err(ErrorCode::CoordinatorNotAvailable));
+    cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
 }
 

@@ -1,6 +1,5 @@
 //! What members ask of their sessions, and what they say of their records.
 
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -69,69 +68,41 @@ pub(crate) async fn leave(shard: &Rc<Shard>, who: &Who, partitions: Vec<TopicPar
     }
 }
 
-/// The outcomes of acknowledgements, in their order.
-pub(crate) type Outcomes = Pin<Box<dyn Future<Output = Vec<Result<(), Wrong>>>>>;
+/// A partition, and what became of acknowledgements for it.
+pub(crate) type Outcome = (TopicPartition, Result<(), Wrong>);
 
-/// Begins to take acknowledgements in: those of this shard count when this returns. They are written when the future ends.
-pub(crate) fn begin(shard: &Rc<Shard>, who: &Who, acks: Vec<Acks>) -> Outcomes {
-    let (shard, who) = (Rc::clone(shard), who.clone());
-    let mut outcomes: Outcomes = Box::pin(async move { acknowledge(&shard, &who, acks).await });
-    // Who awaits it polls again with a waker of its own.
-    let mut nobody = Context::from_waker(Waker::noop());
-    match outcomes.as_mut().poll(&mut nobody) {
-        Poll::Ready(all) => Box::pin(async move { all }),
-        Poll::Pending => outcomes,
-    }
-}
-
-/// Takes acknowledgements in; they are written when this returns.
-pub(crate) async fn acknowledge(
+/// Takes acknowledgements in: those of this shard count when this returns. All are written when the future ends.
+pub(crate) fn acknowledge(
     shard: &Rc<Shard>,
     who: &Who,
     acks: Vec<Acks>,
-) -> Vec<Result<(), Wrong>> {
-    let failed = |code| Err(Wrong { code, message: "" });
-    let mut waiting = Vec::with_capacity(acks.len());
-    for Acks { partition, batches } in acks {
-        let Some(home) = shard.view.home(partition) else {
-            waiting.push(Err(shard.view.absent(partition)));
-            continue;
-        };
-        let who = who.clone();
-        let mut taken = Box::pin({
-            let shard = Rc::clone(shard);
-            async move {
-                let taken = shard.on(home, move |there: Rc<Shard>| async move {
-                    take_in(&there, &who, partition, &batches).await
-                });
-                taken.await
-            }
+) -> impl Future<Output = Vec<Outcome>> + use<> {
+    let begin = |Acks { partition, batches }| {
+        let (shard, who) = (Rc::clone(shard), who.clone());
+        let mut taken = Box::pin(async move {
+            let home = shard.view.home(partition);
+            let home = home.ok_or_else(|| Wrong::from(shard.view.absent(partition)))?;
+            let taken = shard.on(home, move |there: Rc<Shard>| async move {
+                take_in(&there, &who, partition, &batches).await
+            });
+            taken.await.map_err(Gone::code)?
         });
-        // All of them are begun before any is waited for.
-        let mut nobody = Context::from_waker(Waker::noop());
-        waiting.push(Ok(match taken.as_mut().poll(&mut nobody) {
-            Poll::Ready(outcome) => Begun::Done(outcome),
-            Poll::Pending => Begun::Waits(taken),
-        }));
+        // All of them are begun before any is waited for. Who awaits one polls again with a waker of its own.
+        let at_once = taken.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        (partition, at_once, taken)
+    };
+    let begun: Vec<_> = acks.into_iter().map(begin).collect();
+    async move {
+        let mut outcomes = Vec::with_capacity(begun.len());
+        for (partition, at_once, taken) in begun {
+            let outcome = match at_once {
+                Poll::Ready(outcome) => outcome,
+                Poll::Pending => taken.await,
+            };
+            outcomes.push((partition, outcome));
+        }
+        outcomes
     }
-    let mut outcomes = Vec::with_capacity(waiting.len());
-    for one in waiting {
-        let outcome = match one {
-            Err(code) => {
-                outcomes.push(failed(code));
-                continue;
-            }
-            Ok(Begun::Done(outcome)) => outcome,
-            Ok(Begun::Waits(taken)) => taken.await,
-        };
-        outcomes.push(outcome.unwrap_or_else(|gone| failed(gone.code())));
-    }
-    outcomes
-}
-
-enum Begun<T, F> {
-    Done(T),
-    Waits(F),
 }
 
 async fn take_in(
@@ -140,13 +111,12 @@ async fn take_in(
     partition: TopicPartition,
     batches: &[AcknowledgementBatch],
 ) -> Result<(), Wrong> {
-    let failed = |code| Wrong { code, message: "" };
     let key = Key { group: Arc::clone(&who.group), partition };
-    let share = shard.shares.find(shard, &key).map_err(failed)?;
+    let share = shard.shares.find(shard, &key)?;
     let taken = async {
-        share.until_served().await.map_err(failed)?;
+        share.until_served().await?;
         share.acknowledge(shard, &who.member, batches)?;
-        share.until_written().await.map_err(failed)
+        Ok(share.until_written().await?)
     };
     let taken = taken.await;
     // It may have been opened for this request alone.

@@ -27,7 +27,7 @@ use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use super::partition::SharePartition;
 use super::records::{Unpacked, joined};
-use super::window::{Dead, Reason, Window};
+use super::window::{Dead, Window};
 use crate::controller::topics;
 use crate::partitions::append::append_own;
 use crate::shard::Shard;
@@ -37,6 +37,8 @@ use crate::shard::settings;
 /// The first pause before a queue that cannot be written to is tried again; each is twice as long as the one before.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(5);
+/// The longest pause after a batch that the queue has taken but not confirmed: each try leaves another copy there.
+const AGAIN_IN_DOUBT_MAX: Duration = Duration::from_secs(600);
 /// So often it is tried before any letter is given up: for about half a minute, as in Kafka.
 const TRIES_MAX: u32 = 10;
 /// Letters of one batch, and the bytes of records after which no more are added.
@@ -128,19 +130,25 @@ async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
 /// Copies what the group has given up, until nothing of that is left.
 pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
     // It must be known for sure that they are given up.
-    while share.until_written().await.is_ok() && !shard.is_stopping() {
+    while share.until_written().await.is_ok() && is_in_charge(shard, share) {
         let mut dead = VecDeque::from(share.look(Window::dead).unwrap_or_default());
         if dead.is_empty() {
             return;
         }
         while let Some(first) = dead.front().map(|it| it.first) {
-            let done = copy(shard, share, first, &mut dead).await;
-            // Else whoever leads the partition next copies it.
-            if shard.is_stopping() || share.with(shard, |window| window.archived(&done)).is_err() {
+            let Ok(done) = copy(shard, share, first, &mut dead).await else { break };
+            if share.with(shard, |window| window.archived(&done)).is_err() {
                 return;
             }
         }
     }
+}
+
+/// Letters were neither sent nor given up: they are for whoever leads the partition next, or for the queue that the group names now.
+struct LeftOver;
+
+fn is_in_charge(shard: &Shard, share: &SharePartition) -> bool {
+    share.goes_on() && !shard.is_stopping()
 }
 
 /// Copies some of the records that were given up, from `first` on, or says why that cannot be. Takes them from `dead` and gives them.
@@ -149,11 +157,15 @@ async fn copy(
     share: &SharePartition,
     first: i64,
     dead: &mut VecDeque<Dead>,
-) -> Vec<Dead> {
+) -> Result<Vec<Dead>, LeftOver> {
     let Some(wanted) = share.settings(shard).dead_letters.clone() else {
-        return dead.drain(..).collect();
+        return Ok(dead.drain(..).collect());
     };
     let source = if wanted.copies { source(shard, share, first).await } else { None };
+    // What cannot be read here any more is not gone.
+    if !is_in_charge(shard, share) {
+        return Err(LeftOver);
+    }
     let log_start = share.partition.log.log_start_offset().get();
     let last = match &source {
         Some(source) => source.last.max(first),
@@ -162,7 +174,7 @@ async fn copy(
         None if first < log_start => log_start - 1,
         None => dead.front().map_or(first, |it| it.last),
     };
-    let taken = take(dead, last);
+    let (taken, limit) = (take(dead, last), share.settings(shard).rules.deliveries_max);
     let mut records = source.iter().flat_map(Unpacked::records).peekable();
     let mut letters = Vec::new();
     for dead in &taken {
@@ -170,7 +182,7 @@ async fn copy(
             while records.next_if(|it| it.offset < offset).is_some() {}
             let record = records.next_if(|it| it.offset == offset);
             // Compaction leaves gaps among what nobody came to. What a member has rejected was a record.
-            if record.is_some() || source.is_none() || dead.reason == Reason::Rejected {
+            if record.is_some() || source.is_none() || dead.is_rejected(limit) {
                 letters.push(Letter { offset, dead, record });
             }
         }
@@ -178,9 +190,9 @@ async fn copy(
     let post = Post { shard, share, queue: &wanted.topic };
     for alike in letters.chunk_by(|one, next| one.record.is_some() == next.record.is_some()) {
         let is_gone = wanted.copies && alike[0].record.is_none();
-        post.send_all(alike, if is_gone { &Form::ALL[2..] } else { &Form::ALL }).await;
+        post.send_all(alike, if is_gone { &Form::ALL[2..] } else { &Form::ALL }).await?;
     }
-    taken
+    Ok(taken)
 }
 
 /// Takes what lies at the front, up to the offset `last`, and no more than go into one batch of letters.
@@ -196,17 +208,23 @@ fn take(dead: &mut VecDeque<Dead>, last: i64) -> Vec<Dead> {
     taken
 }
 
-/// Writes a batch to the queue, patiently.
+/// Writes a batch to the queue, patiently. With an error code it is given up.
 async fn deliver(
     shard: &Rc<Shard>,
     share: &SharePartition,
     name: &str,
     batch: Bytes,
-) -> Result<(), ErrorCode> {
+) -> Result<Result<(), ErrorCode>, LeftOver> {
     let (mut tries, mut pause) = (0, AGAIN);
+    let find = || queue(shard, &shard.view.image(), name, share.key.partition);
+    let is_for_others = || {
+        let settings = share.settings(shard);
+        let is_wanted = settings.dead_letters.as_ref().is_some_and(|it| *it.topic == *name);
+        !is_wanted || share.partition.has_resigned() || shard.is_stopping()
+    };
     loop {
-        let image = shard.view.image();
-        let written = match queue(shard, &image, name, share.key.partition) {
+        let asked = find();
+        let written = match asked.clone() {
             Ok((queue, leader)) => append_own(shard, queue, leader, batch.clone()).await,
             Err(NoQueue::Missing) => match make_queue(shard, name).await {
                 // It is known here at once, or in a moment.
@@ -218,7 +236,7 @@ async fn deliver(
             },
             Err(NoQueue::Unfit(why)) => {
                 tracing::error!(group = %share.key.group, queue = %name, why, "there is no such dead-letter queue");
-                return Err(ErrorCode::InvalidTopicException);
+                return Ok(Err(ErrorCode::InvalidTopicException));
             }
         };
         let is_away = written.is_err_and(ErrorCode::retriable);
@@ -228,15 +246,26 @@ async fn deliver(
         }
         // Letters wait as long as there is room for them. When there is none, and patience has not helped, the group comes first.
         let is_urgent = |window: &Window| is_overdue && window.is_crowded();
-        let settings = share.settings(shard);
-        let is_wanted = settings.dead_letters.as_ref().is_some_and(|it| *it.topic == *name);
-        let is_over = is_overdue && !(is_wanted && share.goes_on());
-        if !is_away || is_over || share.look(is_urgent) == Some(true) || shard.is_stopping() {
-            return written;
+        // One that is cut off for a moment is in charge again, and nothing would have it begin anew.
+        if written.is_err() && (is_for_others() || is_overdue && !share.goes_on()) {
+            return Err(LeftOver);
         }
-        let cut_short = or(shard.until_stopping(), share.until(is_urgent));
+        if !is_away || share.look(is_urgent) == Some(true) {
+            return Ok(written);
+        }
+        let is_in_doubt = matches!(
+            written,
+            Err(ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend)
+        );
+        pause = pause.min(if is_in_doubt { AGAIN_IN_DOUBT_MAX } else { AGAIN_MAX });
+        let has_moved = async {
+            while find() == asked && !is_for_others() {
+                shard.view.until_advanced().await;
+            }
+        };
+        let cut_short = or(or(shard.until_stopping(), has_moved), share.until(is_urgent));
         let _either_way = shard.world.timeout(pause, cut_short).await;
-        (tries, pause) = (TRIES_MAX.min(tries + 1), (pause * 2).min(AGAIN_MAX));
+        (tries, pause) = (TRIES_MAX.min(tries + 1), pause * 2);
     }
 }
 
@@ -282,8 +311,11 @@ struct Post<'a> {
 
 impl Post<'_> {
     /// Sends each in the first of `forms` in which it is small enough.
-    async fn send_all(&self, mut letters: &[Letter<'_>], forms: &[Form]) {
-        while !letters.is_empty() && !self.shard.is_stopping() {
+    async fn send_all(&self, mut letters: &[Letter<'_>], forms: &[Form]) -> Result<(), LeftOver> {
+        while !letters.is_empty() {
+            if self.shard.is_stopping() {
+                return Err(LeftOver);
+            }
             let mut bytes = 0;
             let is_full = |letter: &Letter<'_>| {
                 bytes += letter.record.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);
@@ -292,24 +324,25 @@ impl Post<'_> {
             let count = letters.iter().position(is_full).map_or(letters.len(), |at| at + 1);
             let batch;
             (batch, letters) = letters.split_at(count);
-            if batch.len() > 1 && self.send(batch, forms[0]).await {
+            if batch.len() > 1 && self.send(batch, forms[0]).await? {
                 continue;
             }
             for alone in batch.chunks(1) {
                 for form in forms {
-                    if self.send(alone, *form).await {
+                    if self.send(alone, *form).await? {
                         break;
                     }
                 }
             }
         }
+        Ok(())
     }
 
     /// False if they are too large, and can be sent one by one or in a smaller form.
-    async fn send(&self, letters: &[Letter<'_>], form: Form) -> bool {
+    async fn send(&self, letters: &[Letter<'_>], form: Form) -> Result<bool, LeftOver> {
         let Self { shard, share, queue, .. } = *self;
         let sent = match self.batch(letters, form) {
-            Some(batch) => deliver(shard, share, queue, batch).await,
+            Some(batch) => deliver(shard, share, queue, batch).await?,
             None => Err(ErrorCode::MessageTooLarge),
         };
         let (group, partition) = (&share.key.group, share.key.partition);
@@ -318,21 +351,19 @@ impl Post<'_> {
             Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
                 if form != Form::WithoutValue || count > 1 =>
             {
-                return false;
+                return Ok(false);
             }
             Ok(()) if form == Form::WithoutValue => {
                 tracing::warn!(%group, %partition, offset, queue, "a dead letter lacks its value: it is beyond the queue's max.message.bytes, or cannot be read any more");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
             Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),
-            // The next leader copies them.
-            Err(_) if shard.is_stopping() => {}
             Err(code) => {
                 tracing::error!(%group, %partition, offset, count, queue, %code, "records are given up without a copy");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
         }
-        true
+        Ok(true)
     }
 
     /// `None` if no batch can be so large.
@@ -345,11 +376,7 @@ impl Post<'_> {
         let mut builder = BatchBuilder::new(codec);
         for Letter { offset, dead, record } in letters {
             let (offset, count) = (offset.to_string(), dead.count.to_string());
-            let reason = match dead.reason {
-                Reason::Rejected => REJECTED,
-                Reason::Unknown if dead.count < limit => REJECTED,
-                Reason::Exceeded | Reason::Unknown => EXCEEDED,
-            };
+            let reason = if dead.is_rejected(limit) { REJECTED } else { EXCEEDED };
             let facts: [(&str, &str); 6] = [
                 ("__dlq.errors.topic", topic),
                 ("__dlq.errors.partition", &partition),

@@ -14,6 +14,7 @@ use runtime::sync::Permit;
 use runtime::{Map, Nanos, ShardId};
 use storage::AbortedTransaction;
 
+use super::news::{Owed, Seen, news};
 use super::partition::SharePartition;
 use super::records;
 use super::sessions::Who;
@@ -22,10 +23,10 @@ use super::window::{Acquired, Ask, Batch, Window};
 use crate::coordinators::engine::Now;
 use crate::partitions::answer::Piece;
 use crate::partitions::read::patience::Patience;
+use crate::partitions::read::until_news;
 use crate::partitions::read::walk::{Lies, Walk};
-use crate::partitions::read::{away, until_news};
+use crate::shard::Shard;
 use crate::shard::metrics::Count;
-use crate::shard::{LocalFuture, Shard};
 
 /// What is read of one partition at once, at the least and at the most.
 const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
@@ -48,19 +49,6 @@ pub(crate) struct Demand {
     pub(crate) deadline: Nanos,
 }
 
-/// What was seen of a partition that had nothing to give.
-#[derive(Debug, Clone, Copy, Default)]
-struct Seen {
-    openings: u64,
-    /// The end of what readers may see; `None` if there is no room for more before somebody acknowledges.
-    end: Option<i64>,
-    committed: bool,
-    /// There are records, but too few, or it is another member's turn: they are looked at again then.
-    again_at: Option<Nanos>,
-    /// The member's session has ended meanwhile. What it got now, nobody would give back before its locks run out.
-    has_left: bool,
-}
-
 /// What a member gets of one partition.
 #[derive(Debug)]
 pub(crate) struct Part {
@@ -68,11 +56,11 @@ pub(crate) struct Part {
     pub(crate) pieces: Vec<Piece>,
     pub(crate) bytes: usize,
     pub(crate) acquired: Vec<Acquired>,
-    seen: Seen,
+    pub(super) seen: Seen,
 }
 
 /// A [`Part`] that can travel between shards.
-struct Sent {
+pub(super) struct Sent {
     error: ErrorCode,
     records: Vec<Bytes>,
     bytes: usize,
@@ -82,26 +70,12 @@ struct Sent {
 
 impl Part {
     /// Nothing but an error.
-    const fn error(error: ErrorCode) -> Self {
-        Self {
-            error,
-            pieces: Vec::new(),
-            bytes: 0,
-            acquired: Vec::new(),
-            seen: Seen {
-                openings: 0,
-                end: None,
-                committed: false,
-                again_at: None,
-                has_left: false,
-            },
-        }
+    pub(super) fn error(error: ErrorCode) -> Self {
+        Self { error, pieces: Vec::new(), bytes: 0, acquired: Vec::new(), seen: Seen::default() }
     }
 
-    const fn nothing(seen: Seen) -> Self {
-        let mut part = Self::error(ErrorCode::None);
-        part.seen = seen;
-        part
+    fn nothing(seen: Seen) -> Self {
+        Self { seen, ..Self::error(ErrorCode::None) }
     }
 
     fn left() -> Self {
@@ -112,7 +86,7 @@ impl Part {
         self.acquired.iter().map(|one| one.last - one.first + 1).sum()
     }
 
-    fn pack(self) -> Sent {
+    pub(super) fn pack(self) -> Sent {
         let records = self.pieces.into_iter().map(Piece::into_bytes).collect();
         let Self { error, bytes, acquired, seen, .. } = self;
         Sent { error, records, bytes, acquired, seen }
@@ -120,7 +94,7 @@ impl Part {
 }
 
 impl Sent {
-    fn unpack(self) -> Part {
+    pub(super) fn unpack(self) -> Part {
         let pieces = self.records.into_iter().map(Piece::Bytes).collect();
         let Self { error, bytes, acquired, seen, .. } = self;
         Part { error, pieces, bytes, acquired, seen }
@@ -129,11 +103,11 @@ impl Sent {
 
 /// Gets records. Waits until the deadline while there are none; an error of any partition ends the wait, and so does a client
 /// that leaves. Gives a part for each partition, in order, and the memory that they take.
-pub(crate) async fn fetch(
+pub(super) async fn fetch(
     shard: &Rc<Shard>,
     demand: &Demand,
     partitions: &[TopicPartition],
-    client: &Rc<Patience>,
+    (client, owed): (&Rc<Patience>, &Rc<Owed>),
 ) -> (Vec<Part>, Option<Permit>) {
     let most = demand.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
     let mut waited = false;
@@ -162,7 +136,7 @@ pub(crate) async fn fetch(
         shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
         let again = parts.iter().filter_map(|part| part.seen.again_at);
         let deadline = again.fold(demand.deadline, Nanos::min);
-        let news = news(shard, demand, partitions, &parts, deadline);
+        let news = news(shard, &demand.who.group, (partitions, &parts), deadline, owed);
         until_news(shard, news, (deadline, client)).await;
         shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
         if client.has_left() {
@@ -220,7 +194,7 @@ async fn take_all(
 
 /// The places in `partitions` by the shard that owns them. The session has another partition first each time, and its shard is
 /// first here, or a backlog on one shard would starve the others.
-fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usize>)> {
+pub(super) fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usize>)> {
     let mut by_home: Map<ShardId, Vec<usize>> = Map::default();
     for (slot, id) in partitions.iter().enumerate() {
         if let Some(home) = shard.view.home(*id) {
@@ -292,7 +266,7 @@ async fn take(
         records: left.records,
         exactly: demand.exactly,
     };
-    let mut seen = Seen { committed, ..Seen::default() };
+    let mut seen = Seen::default();
     for _ in 0..ROUNDS_MAX {
         if !partition.serves_clients() {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -303,9 +277,9 @@ async fn take(
             window.fit(bounds.0, bounds.1);
             (window.next(&settings.rules), window.openings())
         })?;
-        let end =
-            if committed { partition.last_stable_offset() } else { partition.high_watermark() };
-        seen = Seen { openings, end: next.map(|_| end), committed, ..Seen::default() };
+        let end = share.end(&settings);
+        let is_drained = next.is_some_and(|next| next >= end);
+        seen = Seen { openings, end: next.map(|_| end), is_drained, ..Seen::default() };
         let Some(from) = next.filter(|next| *next < end) else { break };
         if left.records <= 0 || left.bytes == 0 {
             break;
@@ -371,6 +345,7 @@ async fn take(
             continue;
         }
         share.readers.borrow_mut().served(&ask.member);
+        seen.is_drained = share.is_drained(&settings);
         let pieces = records::cut_out(&found.pieces, &lies, &acquired, &opened);
         let bytes = pieces.iter().map(|piece| piece.as_slice().len()).sum();
         let read = lies.iter().map(|one| usize::try_from(one.last - one.first + 1).unwrap_or(0));
@@ -405,56 +380,4 @@ impl Judge<'_> {
         }
         !(batch.is_transactional && self.open.contains(&batch.producer))
     }
-}
-
-/// A partition and what was seen of it.
-type Awaited = (TopicPartition, Seen);
-
-/// What may bring records to a member that has got none.
-fn news(
-    shard: &Rc<Shard>,
-    demand: &Demand,
-    partitions: &[TopicPartition],
-    parts: &[Part],
-    deadline: Nanos,
-) -> Vec<LocalFuture<()>> {
-    let mut news = Vec::with_capacity(partitions.len() + 3);
-    for (home, slots) in homes(shard, partitions) {
-        let awaited: Vec<Awaited> =
-            slots.into_iter().map(|slot| (partitions[slot], parts[slot].seen)).collect();
-        let group = Arc::clone(&demand.who.group);
-        let openings = move |there: &Rc<Shard>| -> Vec<LocalFuture<()>> {
-            awaited.iter().flat_map(|one| opening(there, &group, *one)).collect()
-        };
-        if home == shard.id {
-            news.extend(openings(shard));
-        } else {
-            news.push(Box::pin(away::wait(Rc::clone(shard), home, deadline, openings)));
-        }
-    }
-    news
-}
-
-/// What may bring records of one partition: something is given back or finished, or something new is written.
-fn opening(shard: &Shard, group: &Arc<str>, (id, seen): Awaited) -> Vec<LocalFuture<()>> {
-    let key = Key { group: Arc::clone(group), partition: id };
-    // One that is gone is news.
-    let Some(share) = shard.shares.known(&key) else { return vec![Box::pin(async {})] };
-    let partition = Rc::clone(&share.partition);
-    let settings = share.settings(shard);
-    let is_of_use = move |window: &Window| {
-        seen.end.is_none_or(|end| window.next(&settings.rules).is_none_or(|next| next < end))
-    };
-    let mut news: Vec<LocalFuture<()>> =
-        vec![Box::pin(async move { share.on_opening(seen.openings, is_of_use).await })];
-    if let Some(end) = seen.end {
-        news.push(Box::pin(async move {
-            if seen.committed {
-                partition.on_stable(end).await;
-            } else {
-                partition.on_high_watermark(end).await;
-            }
-        }));
-    }
-    news
 }

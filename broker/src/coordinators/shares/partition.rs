@@ -2,15 +2,17 @@
 //! written down, its locks end in time, and who waits for records is woken.
 //!
 //! There is one write under way at most. What changes meanwhile goes with the next one, so the acknowledgements of many
-//! members cost one record; and the records of all partitions of a core cost one place in the journal.
+//! members cost one record; and the records of all partitions of a core cost one place in the journal. Acknowledgements of a member
+//! that then waits in line for records are not written before it is first, or for [`LINGER`]: its answer needs them no sooner.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::ErrorCode;
 use protocol::kafka::share_fetch::AcknowledgementBatch;
-use runtime::sync::Notify;
+use runtime::sync::{Notify, Semaphore};
 use runtime::{Nanos, TaskClass};
 
 use super::readers::Readers;
@@ -22,6 +24,9 @@ use crate::coordinators::engine::timers::Timer;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
+
+/// For so long at most a change is not written because nobody needs that yet.
+const LINGER: Duration = Duration::from_millis(5);
 
 /// Where the work on a partition stands.
 enum Phase {
@@ -40,8 +45,14 @@ pub(crate) struct SharePartition {
     /// The epoch of the state that this one goes on from.
     state_epoch: Cell<i32>,
     pub(super) readers: RefCell<Readers>,
+    /// Members that wait for records, in the order in which they came. Only the first is woken by one.
+    pub(super) line: Semaphore,
     /// Up to which change of the window all is written.
     written: Cell<u64>,
+    /// Up to which change all is to be written without delay.
+    hurried: Cell<u64>,
+    /// That has risen.
+    in_a_hurry: Notify,
     is_writing: Cell<bool>,
     /// Whether somebody copies records that were given up.
     is_archiving: Cell<bool>,
@@ -77,7 +88,10 @@ impl SharePartition {
             phase: RefCell::new(Phase::Loading),
             state_epoch: Cell::new(0),
             readers: RefCell::default(),
+            line: Semaphore::new(1),
             written: Cell::new(0),
+            hurried: Cell::new(0),
+            in_a_hurry: Notify::new(),
             is_writing: Cell::new(false),
             is_archiving: Cell::new(false),
             queue_is_away: Cell::new(false),
@@ -189,6 +203,20 @@ impl SharePartition {
         shard: &Rc<Shard>,
         work: impl FnOnce(&mut Window) -> T,
     ) -> Result<T, ErrorCode> {
+        let before = self.changes();
+        let given = self.with_no_hurry(shard, work)?;
+        if self.changes() != before {
+            self.hurry(self.changes());
+        }
+        Ok(given)
+    }
+
+    /// The same, but what it changes is written within [`LINGER`], or when somebody hurries.
+    fn with_no_hurry<T>(
+        self: &Rc<Self>,
+        shard: &Rc<Shard>,
+        work: impl FnOnce(&mut Window) -> T,
+    ) -> Result<T, ErrorCode> {
         let (given, openings, changes) = {
             let mut phase = self.phase.borrow_mut();
             let window = match &mut *phase {
@@ -213,16 +241,32 @@ impl SharePartition {
         Ok(given)
     }
 
+    /// The number of the window's last change.
+    pub(super) fn changes(&self) -> u64 {
+        self.look(Window::changes).unwrap_or(0)
+    }
+
+    /// Has all up to this change written without delay.
+    pub(super) fn hurry(&self, change: u64) {
+        if change > self.hurried.get() {
+            self.hurried.set(change);
+            self.in_a_hurry.notify_all();
+        }
+    }
+
     /// Writes until all is written.
     async fn write_changes(self: &Rc<Self>, shard: &Rc<Shard>) {
         let epoch = self.partition.epoch().get();
-        loop {
-            let (changes, kept) = match &*self.phase.borrow() {
-                Phase::Serving(window) if window.changes() > self.written.get() => {
-                    (window.changes(), window.keep())
-                }
-                _ => break,
-            };
+        while self.changes() > self.written.get() {
+            if self.hurried.get() <= self.written.get() {
+                let hurried = async {
+                    while self.hurried.get() <= self.written.get() {
+                        self.in_a_hurry.notified().await;
+                    }
+                };
+                let _either_way = shard.world.timeout(LINGER, hurried).await;
+            }
+            let Some((changes, kept)) = self.look(|it| (it.changes(), it.keep())) else { break };
             shard.metrics.add(Count::ShareStateWrites, 1);
             match keeper::write(shard, &self.key, (epoch, self.state_epoch.get()), kept).await {
                 Ok(()) => self.written.set(changes),
@@ -243,14 +287,21 @@ impl SharePartition {
     /// # Errors
     /// It cannot be written; what was acknowledged does not count.
     pub(crate) async fn until_written(&self) -> Result<(), ErrorCode> {
-        let wanted = match &*self.phase.borrow() {
-            Phase::Serving(window) => window.changes(),
-            Phase::Loading => 0,
-            Phase::Over(code) => return Err(told(*code)),
-        };
+        if let Phase::Over(code) = &*self.phase.borrow() {
+            return Err(told(*code));
+        }
+        self.until_written_to(self.changes()).await
+    }
+
+    /// The same up to this change.
+    ///
+    /// # Errors
+    /// See [`Self::until_written`].
+    pub(super) async fn until_written_to(&self, change: u64) -> Result<(), ErrorCode> {
+        self.hurry(change);
         loop {
             let changed = self.changed.notified();
-            if self.written.get() >= wanted {
+            if self.written.get() >= change {
                 return Ok(());
             }
             if let Phase::Over(code) = &*self.phase.borrow() {
@@ -260,7 +311,7 @@ impl SharePartition {
         }
     }
 
-    /// Takes in what a member says of its records.
+    /// Takes in what a member says of its records. Who wants it written says so.
     ///
     /// # Errors
     /// Something of it is wrong, so nothing counts.
@@ -271,8 +322,8 @@ impl SharePartition {
         batches: &[AcknowledgementBatch],
     ) -> Result<(), Wrong> {
         let (now, rules) = (shard.world.now(), self.settings(shard));
-        let done = self.with(shard, |it| it.acknowledge(now, member, batches, &rules.rules));
-        let done = done.map_err(|code| Wrong { code, message: "" })??;
+        let work = |it: &mut Window| it.acknowledge(now, member, batches, &rules.rules);
+        let done = self.with_no_hurry(shard, work)??;
         let Acknowledged { accepted, released, rejected } = done;
         shard.metrics.add(Count::ShareAccepted, accepted);
         shard.metrics.add(Count::ShareReleased, released);
@@ -318,18 +369,23 @@ impl SharePartition {
         shard.shares.tidy(self);
     }
 
-    /// Waits until there may be more to hand out than when the window had opened so often, or the state must be read again.
-    /// `is_of_use` spares members that wait for new records a look at each acknowledgement of others.
-    pub(crate) async fn on_opening(&self, seen: u64, is_of_use: impl Fn(&Window) -> bool) {
-        loop {
-            let changed = self.changed.notified();
-            match &*self.phase.borrow() {
-                Phase::Serving(window) if window.openings() == seen || !is_of_use(window) => {}
-                Phase::Loading => {}
-                Phase::Serving(_) | Phase::Over(_) => return,
-            }
-            changed.await;
+    /// Ends when the phase changes, or what is written, or when there may be more to hand out.
+    pub(super) async fn on_change(&self) {
+        self.changed.notified().await;
+    }
+
+    /// The end of what members may get.
+    pub(super) fn end(&self, settings: &GroupSettings) -> i64 {
+        match settings.committed {
+            true => self.partition.last_stable_offset(),
+            false => self.partition.high_watermark(),
         }
+    }
+
+    /// Whether the log has nothing that could be handed out, however much room there were.
+    pub(super) fn is_drained(&self, settings: &GroupSettings) -> bool {
+        let next = self.look(|window| window.next(&settings.rules)).flatten();
+        next.is_some_and(|next| next >= self.end(settings))
     }
 
     /// Waits until something is true of the window, or there is none.

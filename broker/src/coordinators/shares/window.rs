@@ -98,6 +98,17 @@ pub(crate) struct Dead {
     pub(crate) reason: Reason,
 }
 
+impl Dead {
+    /// Whether a member did not want them, where records are handed out `deliveries_max` times at most.
+    pub(crate) const fn is_rejected(&self, deliveries_max: u16) -> bool {
+        match self.reason {
+            Reason::Rejected => true,
+            Reason::Exceeded => false,
+            Reason::Unknown => self.count < deliveries_max,
+        }
+    }
+}
+
 /// What must survive, in the words of its record.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Kept {
@@ -146,6 +157,8 @@ pub(crate) struct Window {
     end: i64,
     /// Offsets before this may have been handed out by an earlier leader, though they are not before `end`.
     inherited_end: i64,
+    /// Where the log begins, as far as is known. Before that, only dead letters are left to be written.
+    log_start: i64,
     spans: Spans,
     /// No lock ends before.
     wake_at: Nanos,
@@ -167,6 +180,7 @@ impl Window {
             start,
             end: start,
             inherited_end: start,
+            log_start: 0,
             spans: Spans::default(),
             wake_at: Nanos::MAX,
             handed_at: Nanos::ZERO,
@@ -270,9 +284,10 @@ impl Window {
         self.spans.iter().any(|span| span.count > 0 && matches!(span.state, State::Resting(_)))
     }
 
-    /// Whether so much is to be remembered that soon no new records are handed out.
+    /// Whether so many dead letters are to be remembered that soon no new records are handed out.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.spans.len() >= SPANS_MAX / 2
+        let letters = self.spans.iter().filter(|span| matches!(span.state, State::Archiving(_)));
+        self.spans.len() >= SPANS_MAX / 2 && letters.count() >= SPANS_MAX / 4
     }
 
     /// Records that are to be copied to the dead letters.
@@ -375,18 +390,22 @@ impl Window {
         room.min(width_max - (self.end - oldest))
     }
 
-    /// The log now begins and ends there: what it has lost is nobody's any more.
+    /// The log now begins and ends there: what it has lost is nobody's any more. What was given up still gets its letter.
     pub(crate) fn fit(&mut self, log_start: i64, log_end: i64) {
-        if self.start < log_start {
-            self.spans.clip(log_start, i64::MAX);
-            self.start = log_start;
-            self.end = self.end.max(log_start);
+        if self.start.max(self.log_start) < log_start {
+            self.log_start = log_start;
+            self.spans.edit(&[(self.start, log_start - 1)], |_, span| {
+                if span.state.is_open() {
+                    span.state = State::Archived;
+                }
+            });
+            self.extend(log_start - 1, 0, State::Archived);
             self.unpark(&[(0, log_start - 1)]);
             self.changed();
         }
         if self.end > log_end.max(log_start) {
             // Only a log whose newest records were lost is shorter than what was read of it.
-            self.spans.clip(0, log_end);
+            self.spans.clip(log_end);
             self.end = log_end;
             self.start = self.start.min(log_end);
             self.changed();

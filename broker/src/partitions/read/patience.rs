@@ -12,6 +12,8 @@ pub(crate) struct Patience {
     /// A fetch waits for records.
     waits: Cell<bool>,
     left: Cell<bool>,
+    /// Its share group had nothing more to hand out when it was last answered: its next request is likely to wait.
+    pub(crate) has_caught_up: Cell<bool>,
     /// What is done when it leaves, by what it is about.
     farewells: RefCell<BTreeMap<String, Box<dyn FnOnce()>>>,
     changed: Notify,

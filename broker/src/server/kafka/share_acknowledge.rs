@@ -13,7 +13,7 @@ use protocol::metadata::control::SHARE_VERSION;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Broken, Request};
-use crate::coordinators::shares::{self, Acks, Changes, FIRST, LAST, Who, Wrong};
+use crate::coordinators::shares::{self, Acks, Changes, FIRST, LAST, Outcome, Who};
 use crate::partitions::answer::Answer;
 use crate::server::endpoints::{Hints, Seen};
 use crate::server::rights::Rights;
@@ -66,9 +66,6 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     }
 }
 
-/// A partition as the client named it, and what became of its acknowledgements.
-type Outcome = (TopicPartition, Result<(), Wrong>);
-
 async fn serve(
     request: &Request,
     rights: &Rights,
@@ -83,7 +80,6 @@ async fn serve(
     let asked = asked(&shard.view.image(), rights, body);
     check_renewals(&asked.acks, body.is_renew_ack)?;
     let turn = shares::turn(shard, &who, epoch, None).await?;
-    let places: Vec<TopicPartition> = asked.acks.iter().map(|acks| acks.partition).collect();
     let outcomes = shares::acknowledge(shard, &who, asked.acks).await;
     if epoch == LAST {
         request.client.forget(&super::share_fetch::about(&who));
@@ -91,9 +87,9 @@ async fn serve(
     }
     let unknown = asked.unknown.into_iter().filter_map(|(topic, index, code)| {
         let id = TopicPartition { topic, index: PartitionIndex::new(index)? };
-        Some((id, Err(Wrong { code, message: "" })))
+        Some((id, Err(code.into())))
     });
-    Ok((who, places.into_iter().zip(outcomes).chain(unknown).collect()))
+    Ok((who, outcomes.into_iter().chain(unknown).collect()))
 }
 
 fn asked(image: &Image, rights: &Rights, body: &ShareAcknowledgeRequest<'_>) -> Asked {

@@ -18,7 +18,7 @@ use runtime::sync::Permit;
 use super::share_acknowledge::{self, Asked, Refused};
 use super::{Broken, Request, with_length};
 use crate::coordinators::shares::{
-    self, Acks, Changes, Demand, FIRST, LAST, Part, Turn, Who, Wrong,
+    self, Acks, Changes, Demand, Exchanged, FIRST, LAST, Outcome, Part, Turn, Who, Wrong,
 };
 use crate::partitions::answer::{Answer, Piece};
 use crate::partitions::read::WAIT_MAX;
@@ -39,7 +39,7 @@ const HELD_BACK_MAX: Duration = Duration::from_secs(10);
 struct Found {
     parts: Vec<(TopicPartition, Part)>,
     /// Acknowledgements, and what became of them.
-    acks: Vec<(TopicPartition, Result<(), Wrong>)>,
+    acks: Vec<Outcome>,
     /// Partitions that are not there.
     unknown: Vec<(TopicId, i32, ErrorCode)>,
     /// Partitions with acknowledgements, if there are unknown ones.
@@ -96,8 +96,6 @@ async fn serve(
     if let Some(number) = begun {
         end_with_connection(request, &who, number);
     }
-    let places: Vec<TopicPartition> = asked.acks.iter().map(|acks| acks.partition).collect();
-    let outcomes = shares::begin(shard, &who, asked.acks);
     let mut found = Found { unknown: asked.unknown, ..Found::default() };
     for topic in body.topics.iter().filter(|_| !found.unknown.is_empty()) {
         let with_acks = topic.partitions.iter().filter(|it| !it.acknowledgement_batches.is_empty());
@@ -105,7 +103,7 @@ async fn serve(
     }
     if epoch == LAST {
         request.client.forget(&about(&who));
-        found.acks = places.into_iter().zip(outcomes.await).collect();
+        found.acks = shares::acknowledge(shard, &who, asked.acks).await;
         shares::leave(shard, &who, left).await;
         return Ok((who, found));
     }
@@ -125,11 +123,9 @@ async fn serve(
     // Acknowledgements are always taken.
     let now = shard.world.now();
     let owes = request.account.as_ref().is_some_and(|account| account.owes_reading(now));
-    if !body.is_renew_ack && !owes {
-        if !places.is_empty() && shard.waiting_fetches.get() > 0 {
-            // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
-            shard.world.turn().await;
-        }
+    if body.is_renew_ack || owes {
+        found.acks = shares::acknowledge(shard, &who, asked.acks).await;
+    } else {
         let demand = Demand {
             who: who.clone(),
             records: body.max_records.into(),
@@ -141,11 +137,11 @@ async fn serve(
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),
         };
-        let fetched = shares::fetch(shard, &demand, &partitions, &request.client).await;
-        found.loan = fetched.1;
-        found.parts = partitions.into_iter().zip(fetched.0).collect();
+        let Exchanged { acks, parts, loan } =
+            shares::exchange(shard, asked.acks, demand, &partitions, &request.client).await;
+        (found.acks, found.loan) = (acks, loan);
+        found.parts = partitions.into_iter().zip(parts).collect();
     }
-    found.acks = places.into_iter().zip(outcomes.await).collect();
     Ok((who, found))
 }
 

@@ -20,6 +20,12 @@ pub(crate) struct Wrong {
     pub(crate) message: &'static str,
 }
 
+impl From<ErrorCode> for Wrong {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: "" }
+    }
+}
+
 const fn bad(message: &'static str) -> Wrong {
     Wrong { code: ErrorCode::InvalidRequest, message }
 }
@@ -61,7 +67,7 @@ impl Window {
         let mut renews_only = true;
         let (mut places, mut kinds) = (Vec::new(), Vec::new());
         for batch in batches {
-            let mut first = batch.first_offset.max(self.start);
+            let mut first = batch.first_offset.max(self.floor());
             let runs = batch.acknowledge_types.chunk_by(|one, next| one == next);
             let mut run_first = batch.first_offset;
             for run in runs {
@@ -104,6 +110,11 @@ impl Window {
         Ok(done)
     }
 
+    /// Whatever is said of records before this offset comes too late, and is no error.
+    fn floor(&self) -> i64 {
+        self.start.max(self.log_start)
+    }
+
     fn check(
         &self,
         member: &str,
@@ -125,7 +136,7 @@ impl Window {
         if !rules.renews && acknowledge_types.contains(&RENEW) {
             return Err(bad("The group does not renew locks."));
         }
-        if *last < self.start {
+        if *last < self.floor() {
             return Ok(());
         }
         if *last >= self.end {
@@ -133,7 +144,7 @@ impl Window {
             return Err(if *last < self.inherited_end { NOT_ITS_OWN } else { never });
         }
         let its = |state: &State| matches!(state, State::Acquired(owner, _) if **owner == *member);
-        let spans = self.spans.from((*first).max(self.start)).iter();
+        let spans = self.spans.from((*first).max(self.floor())).iter();
         if spans.take_while(|span| span.first <= *last).all(|span| its(&span.state)) {
             Ok(())
         } else {

@@ -132,10 +132,10 @@ impl Spans {
         self.fewest = self.all.len();
     }
 
-    /// Forgets what lies outside of two offsets, the second excluded.
-    pub(super) fn clip(&mut self, start: i64, end: i64) {
+    /// Forgets what lies at this offset and behind it.
+    pub(super) fn clip(&mut self, end: i64) {
         self.all.retain_mut(|span| {
-            (span.first, span.last) = (span.first.max(start), span.last.min(end - 1));
+            span.last = span.last.min(end - 1);
             span.first <= span.last
         });
         self.open = self.all.iter().map(Span::open).sum();

@@ -199,6 +199,7 @@ scenarios! {
     records_rest_before_they_come_again
     keys_are_kept_in_order
     records_that_wait_hold_no_others_up
+    the_log_is_cut_beneath_dead_letters
 }
 
 #[test]

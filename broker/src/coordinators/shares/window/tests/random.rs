@@ -128,7 +128,8 @@ impl Life {
     }
 
     fn acknowledge(&mut self, member: &str) {
-        let first = self.window.start + self.dice.offset(self.window.end - self.window.start);
+        let start = self.window.start.max(self.log_start);
+        let first = start + self.dice.offset(self.window.end - start);
         let last = first + self.dice.offset(6);
         let kinds: Vec<i8> =
             (first..=last).map(|_| i8::try_from(self.dice.roll(5)).expect("small")).collect();
@@ -195,7 +196,9 @@ impl Life {
             }
             18 if self.dice.roll(5) == 0 => {
                 self.log_start = self.log_start.max(self.window.start + self.dice.offset(9));
+                let letters = self.window.dead();
                 self.window.fit(self.log_start, i64::MAX);
+                assert_eq!(self.window.dead(), letters);
                 let start = self.log_start;
                 self.records.retain(|offset, _| *offset >= start);
             }

@@ -1,0 +1,143 @@
+//! One ShareFetch: acknowledgements in, records out.
+//!
+//! A member that has caught up spends its time waiting, and what counts is the way from a new record to its socket. If all that it
+//! reads is on one other shard, the whole request goes there and comes back once, with the records. Else it would be told of
+//! them, ask for them and get them: three times a thread is woken, which on a busy machine is where the time goes.
+
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::future::or;
+use protocol::TopicPartition;
+use runtime::ShardId;
+use runtime::sync::Permit;
+
+use super::ask::{Acks, Outcome, acknowledge};
+use super::fetch::{Demand, Part, Sent, fetch};
+use super::news::Owed;
+use super::states::Key;
+use crate::partitions::read::away::Away;
+use crate::partitions::read::patience::Patience;
+use crate::shard::Shard;
+
+/// The most that a request which went to another shard brings, beside its first batch: memory for it is only taken when it is back.
+const AWAY_BYTES_MAX: usize = 64 * 1024;
+
+/// What a member is answered.
+pub(crate) struct Exchanged {
+    /// What became of its acknowledgements; they are written.
+    pub(crate) acks: Vec<Outcome>,
+    /// What it gets of each partition, in order.
+    pub(crate) parts: Vec<Part>,
+    /// The memory that these take.
+    pub(crate) loan: Option<Permit>,
+}
+
+/// Takes acknowledgements in, and gets records as [`fetch`] does.
+pub(crate) async fn exchange(
+    shard: &Rc<Shard>,
+    acks: Vec<Acks>,
+    demand: Demand,
+    partitions: &[TopicPartition],
+    client: &Rc<Patience>,
+) -> Exchanged {
+    let may_go = client.has_caught_up.get() && shard.fetch_memory.free() >= AWAY_BYTES_MAX as u64;
+    let exchanged = match only_home(shard, partitions) {
+        Some(home) if home != shard.id && may_go => {
+            away(shard, home, (acks, demand), partitions, client).await
+        }
+        _ => here(shard, acks, &demand, partitions, client).await,
+    };
+    client.has_caught_up.set(exchanged.parts.iter().all(|part| part.seen.is_drained));
+    exchanged
+}
+
+/// The shard that owns all of them, if one does.
+fn only_home(shard: &Shard, partitions: &[TopicPartition]) -> Option<ShardId> {
+    let home = shard.view.home(*partitions.first()?)?;
+    partitions[1..].iter().all(|id| shard.view.home(*id) == Some(home)).then_some(home)
+}
+
+async fn here(
+    shard: &Rc<Shard>,
+    acks: Vec<Acks>,
+    demand: &Demand,
+    partitions: &[TopicPartition],
+    client: &Rc<Patience>,
+) -> Exchanged {
+    let (who, may_stand_in_line) = (&demand.who, only_home(shard, partitions) == Some(shard.id));
+    let (mut owed, mut outcomes, mut urgent) = (Owed::default(), Vec::new(), Vec::new());
+    let mut makes_room = false;
+    for one in acks {
+        let key = Key { group: Arc::clone(&who.group), partition: one.partition };
+        let share = shard.shares.known(&key).filter(|it| it.goes_on() && it.line.free() == 0);
+        let Some(share) = share.filter(|_| may_stand_in_line) else {
+            urgent.push(one);
+            continue;
+        };
+        if let Err(wrong) = share.acknowledge(shard, &who.member, &one.batches) {
+            outcomes.push((one.partition, Err(wrong)));
+            continue;
+        }
+        let change = share.changes();
+        if !share.is_drained(&share.settings(shard)) {
+            makes_room = true;
+            share.hurry(change);
+        }
+        owed.0.push((share, change));
+    }
+    makes_room |= !urgent.is_empty() && shard.waiting_fetches.get() > 0;
+    let (owed, urgent) = (Rc::new(owed), acknowledge(shard, who, urgent));
+    if makes_room {
+        // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
+        shard.world.turn().await;
+    }
+    let (parts, loan) = fetch(shard, demand, partitions, (client, &owed)).await;
+    owed.settle(&mut outcomes).await;
+    outcomes.extend(urgent.await);
+    Exchanged { acks: outcomes, parts, loan }
+}
+
+async fn away(
+    shard: &Rc<Shard>,
+    home: ShardId,
+    (acks, demand): (Vec<Acks>, Demand),
+    partitions: &[TopicPartition],
+    client: &Rc<Patience>,
+) -> Exchanged {
+    let demand = Demand { max_bytes: demand.max_bytes.min(AWAY_BYTES_MAX), ..demand };
+    let acknowledged: Vec<TopicPartition> = acks.iter().map(|one| one.partition).collect();
+    let asked = partitions.to_vec();
+    let mut away = Away::begin(shard, home, move |there, called_off| async move {
+        let client = Rc::<Patience>::default();
+        let leaves = async {
+            let _called_off = called_off.await;
+            client.leave();
+            pending().await
+        };
+        let Exchanged { acks, parts, .. } =
+            or(leaves, here(&there, acks, &demand, &asked, &client)).await;
+        (acks, parts.into_iter().map(Part::pack).collect::<Vec<Sent>>())
+    });
+    let ends = async {
+        or(client.until_left(), shard.until_stopping()).await;
+        None
+    };
+    let answer = match or(async { Some(away.answer().await) }, ends).await {
+        Some(answer) => answer,
+        None => {
+            away.call_off();
+            away.answer().await
+        }
+    };
+    let (acks, parts): (_, Vec<Part>) = match answer {
+        Ok((acks, sent)) => (acks, sent.into_iter().map(Sent::unpack).collect()),
+        Err(gone) => (
+            acknowledged.into_iter().map(|id| (id, Err(gone.code().into()))).collect(),
+            partitions.iter().map(|_| Part::error(gone.code())).collect(),
+        ),
+    };
+    let bytes: usize = parts.iter().map(|part| part.bytes).sum();
+    Exchanged { acks, parts, loan: Some(shard.fetch_memory.acquire(bytes as u64).await) }
+}

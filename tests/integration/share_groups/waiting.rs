@@ -1,0 +1,119 @@
+//! Members that wait for records. Their connections are on either shard, as the kernel pleases, so there are many of them.
+
+use std::collections::VecDeque;
+
+use tests::broker::Plan;
+
+use super::offsets::progress;
+use super::*;
+use crate::groups::member::delete_topic;
+use crate::retention::until;
+
+const MEMBERS: usize = 12;
+
+/// Has a member ask for records and returns when its request waits.
+pub(super) fn stand_in_line(
+    plan: &Plan,
+    member: &mut Member,
+    records: i32,
+    acks: &[(i64, i64, i8)],
+) -> Asked {
+    let before = waiting(plan);
+    member.wait_ms = 60_000;
+    let asked = member.ask(records, acks);
+    until("the member waits", || waiting(plan) > before);
+    asked
+}
+
+fn waiting(plan: &Plan) -> f64 {
+    plan.metric("corelog_waiting_fetches").unwrap()
+}
+
+/// A broker with two shards, and members that have found nothing to do.
+fn idle() -> Option<(Server, Client, Vec<Member>)> {
+    if is_foreign() {
+        return None;
+    }
+    let server = Server::start(&["--shards", "2"]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    let mut members: Vec<_> =
+        (0..MEMBERS).map(|number| Member::join(&server, &format!("m{number}"))).collect();
+    members.iter_mut().for_each(|member| assert_eq!(member.fetch(1), []));
+    Some((server, client, members))
+}
+
+fn all_in_line(server: &Server, members: &mut [Member]) -> Vec<Asked> {
+    members.iter_mut().map(|member| stand_in_line(&server.plan, member, 1, &[])).collect()
+}
+
+#[test]
+fn records_go_to_who_has_waited_longest_and_what_was_answered_outlives_a_kill() {
+    let Some((mut server, mut client, mut members)) = idle() else { return };
+    let mut line = VecDeque::from(all_in_line(&server, &mut members));
+    let records = 3 * MEMBERS as i64;
+    for (offset, number) in (0..records).zip((0..MEMBERS).cycle()) {
+        produce(&mut client, 1);
+        let member = &mut members[number];
+        assert_eq!(member.hear(line.pop_front().unwrap()), Ok(vec![(offset, offset, 1)]));
+        if offset < records - MEMBERS as i64 {
+            line.push_back(stand_in_line(&server.plan, member, 1, &[(offset, offset, ACCEPT)]));
+        }
+    }
+    server.kill_and_restart();
+    let got = Member::join(&server, "next").wait_for_some(100);
+    assert_eq!(got, [(records - MEMBERS as i64, records - 1, 1)]);
+}
+
+#[test]
+fn what_the_last_in_line_has_acknowledged_is_written_though_no_record_comes() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    let mut line = all_in_line(&server, &mut members);
+    produce(&mut client, 1);
+    assert_eq!(members[0].hear(line.remove(0)), Ok(vec![(0, 0, 1)]));
+    let _waits = stand_in_line(&server.plan, &mut members[0], 1, &[(0, 0, ACCEPT)]);
+    until("the group has come further", || progress(&mut client) == Ok((1, 0)));
+    assert_eq!(waiting(&server.plan), MEMBERS as f64);
+}
+
+#[test]
+fn one_write_of_many_batches_reaches_as_many_members_past_one_that_wants_none() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    let (modest, others) = members.split_first_mut().unwrap();
+    let _waits = stand_in_line(&server.plan, modest, 0, &[]);
+    others.iter_mut().for_each(|member| member.exactly = true);
+    let line = all_in_line(&server, others);
+    produce(&mut client, others.len());
+    let hear = |(member, asked): (&mut Member, _)| member.hear(asked).unwrap();
+    let mut got: Got = others.iter_mut().zip(line).flat_map(hear).collect();
+    got.sort_unstable();
+    assert_eq!(got, Vec::from_iter((0..others.len() as i64).map(|at| (at, at, 1))));
+}
+
+#[test]
+fn members_that_go_leave_the_line_and_their_records_to_the_next() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    produce(&mut client, 1);
+    assert_eq!(members[0].fetch(1), [(0, 0, 1)]);
+    let asked = all_in_line(&server, &mut members).pop().unwrap();
+    let mut last = members.pop().unwrap();
+    members.truncate(1);
+    until("the others are gone", || waiting(&server.plan) == 2.0);
+    members.clear();
+    assert_eq!(last.hear(asked), Ok(vec![(0, 0, 2)]));
+    let away = || server.plan.metric("corelog_waiting_fetches_of_other_shards").unwrap();
+    until("nobody waits", || waiting(&server.plan) + away() == 0.0);
+}
+
+#[test]
+fn the_whole_line_hears_that_its_topic_is_gone() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    let line = all_in_line(&server, &mut members);
+    assert_eq!(delete_topic(&mut client, "t"), ErrorCode::None);
+    until("nobody waits", || waiting(&server.plan) == 0.0);
+    for (member, asked) in members.iter_mut().zip(line) {
+        // What it is told depends on whether its shard has heard; its next request is refused in any case.
+        let told = member.hear(asked);
+        assert!(told.as_ref().map_or(true, Vec::is_empty), "{told:?}");
+    }
+}
