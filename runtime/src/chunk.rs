@@ -41,9 +41,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use crate::real;
+
 /// Every chunk starts at a multiple of this, and so must what goes to disk. Direct I/O may allow
 /// less on some devices; we never rely on it.
 pub const BLOCK_BYTES: usize = 4096;
+
+/// A lazy chunk asks for pages in multiples of this: enough to hide the system call, and whole pages on every machine.
+const PAGING_STEP_BYTES: usize = 64 << 10;
 
 /// `bytes` rounded up to whole blocks.
 pub const fn round_up_to_block(bytes: usize) -> usize {
@@ -59,6 +64,8 @@ struct Buffer {
     capacity: usize,
     /// Published bytes.
     len: Cell<usize>,
+    /// Up to where nobody has to ask for pages. Only a matter of speed: a page that is missing comes when it is touched.
+    paged: Cell<usize>,
     /// An append runs its caller's code.
     appending: Cell<bool>,
     owner: Owner,
@@ -86,8 +93,16 @@ impl std::error::Error for ChunkFull {}
 impl Chunk {
     /// Takes memory of at least `capacity` bytes from the pool.
     pub(crate) fn new(pool: &Rc<Pool>, capacity: usize) -> Self {
-        let memory = pool.take(capacity);
+        let chunk = Self::lazy(pool, capacity);
+        chunk.page_up_to(chunk.capacity());
+        chunk
+    }
+
+    /// The same, but fresh memory gets its pages as it is filled.
+    pub(crate) fn lazy(pool: &Rc<Pool>, capacity: usize) -> Self {
+        let (memory, wants_pages) = pool.take(capacity);
         Self(Rc::new(Buffer {
+            paged: Cell::new(if wants_pages { 0 } else { memory.capacity() }),
             base: memory.base(),
             capacity: memory.capacity(),
             len: Cell::new(0),
@@ -107,6 +122,7 @@ impl Chunk {
             base: NonNull::new(bytes.as_ptr().cast_mut())?,
             capacity: bytes.len(),
             len: Cell::new(bytes.len()),
+            paged: Cell::new(bytes.len()),
             appending: Cell::new(false),
             owner: Owner::Shared(bytes),
         })))
@@ -232,7 +248,22 @@ impl Chunk {
     /// Where the next `count` bytes go.
     fn claim(&self, count: usize) -> Result<usize, ChunkFull> {
         assert!(!self.0.appending.get(), "a chunk is not appended to while it is");
-        if count > self.room() { Err(ChunkFull) } else { Ok(self.len()) }
+        if count > self.room() {
+            return Err(ChunkFull);
+        }
+        self.page_up_to(self.len() + count);
+        Ok(self.len())
+    }
+
+    /// Has the memory before `end`, which is within the capacity, backed by pages.
+    fn page_up_to(&self, end: usize) {
+        let paged = self.0.paged.get();
+        if end > paged {
+            let end = end.next_multiple_of(PAGING_STEP_BYTES).min(self.capacity());
+            // SAFETY: `paged` is below `end`, and so inside the allocation.
+            real::memory::populate(unsafe { self.0.base.add(paged) }, end - paged);
+            self.0.paged.set(end);
+        }
     }
 
     fn publish(&self, len: usize) {

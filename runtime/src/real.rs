@@ -80,7 +80,7 @@ impl World {
         let blocking = Rc::new(blocking::Blocking::new(shard::cpus()));
         Ok(Self(Rc::new(Inner {
             shard,
-            pool: Pool::new(Paging::AtOnce, config.pool_bytes),
+            pool: Pool::new(Paging::Ahead, config.pool_bytes),
             stop: Stop::default(),
             tasks: task::Tasks::new(place.engine),
             kernel: kernel::Kernel::new(config.io, setup, &place.remote, &blocking)?,

@@ -252,6 +252,12 @@ impl World {
         Chunk::new(self.pool(), capacity)
     }
 
+    /// The same for a chunk that is filled bit by bit. Fresh memory gets its pages as that goes on: a mebibyte of them at once stops
+    /// the shard for half a millisecond, and for three in a virtual machine whose host must find them first.
+    pub fn lazy_chunk(&self, capacity: usize) -> Chunk {
+        Chunk::lazy(self.pool(), capacity)
+    }
+
     /// Memory for a large frame of `bytes`, whose byte at `aligned` will lie at a block boundary. Its
     /// bytes may be kept where they were received, on any shard: see [`Chunk::shared`].
     pub fn frame(&self, bytes: usize, aligned: usize) -> Frame {

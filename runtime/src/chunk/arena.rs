@@ -20,7 +20,7 @@ use std::slice;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{BLOCK_BYTES, Paging};
+use super::BLOCK_BYTES;
 use crate::real::memory;
 
 /// Pieces are multiples of this, so that shreds stay useful.
@@ -30,7 +30,6 @@ const RESERVE_SHARE: usize = 16;
 
 /// One shard's memory for everything from a unit on. Pieces come back from whatever thread had them last.
 pub(super) struct Arena {
-    paging: Paging,
     /// `None`: the system did not give as much.
     region: Option<Region>,
     state: Mutex<State>,
@@ -50,7 +49,7 @@ struct State {
 
 impl Arena {
     /// Keeps the pages of what comes back as long as there are no more than `bytes_max`, and of a reserve in any case.
-    pub(super) fn new(paging: Paging, bytes_max: usize) -> Arc<Self> {
+    pub(super) fn new(bytes_max: usize) -> Arc<Self> {
         let units = bytes_max.saturating_mul(2) / UNIT_BYTES;
         let region = Region::new(units);
         let mut state = State::default();
@@ -58,7 +57,6 @@ impl Arena {
             state.bare.put(0, units);
         }
         Arc::new(Self {
-            paging,
             region,
             state: Mutex::new(state),
             all_bytes: AtomicUsize::new(0),
@@ -88,9 +86,6 @@ impl Arena {
         };
         drop(state);
         let base = base.unwrap_or_else(|| allocate(bytes));
-        if known.is_none() && self.paging == Paging::AtOnce {
-            memory::populate(base, bytes);
-        }
         (Piece { base, bytes, first, arena: self.clone() }, known.is_some())
     }
 

@@ -19,6 +19,7 @@ const CLASS_COUNT: usize = (UNIT_BYTES / BLOCK_BYTES).ilog2() as usize;
 /// One shard's free memory: small pieces by size, last in, first out, so that warm memory is used
 /// first; large ones in an arena.
 pub(crate) struct Pool {
+    paging: Paging,
     small: RefCell<[Vec<Small>; CLASS_COUNT]>,
     large: Arc<Arena>,
     /// Of everything here, in use or free.
@@ -32,9 +33,8 @@ pub(crate) struct Pool {
 /// When fresh memory gets its pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Paging {
-    /// Large pieces at once: whoever takes as much is about to fill it. A quarter of what a fault for each
-    /// page costs.
-    AtOnce,
+    /// Many at once, before they are written to: a quarter of what a fault for each page costs.
+    Ahead,
     /// When they are touched.
     OnTouch,
 }
@@ -77,8 +77,9 @@ impl Pool {
     /// Keeps what comes back as long as there are no more than `all_bytes_max` in use and free.
     pub(crate) fn new(paging: Paging, all_bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
+            paging,
             small: RefCell::default(),
-            large: Arena::new(paging, all_bytes_max),
+            large: Arena::new(all_bytes_max),
             all_bytes_max,
             small_free_bytes: Cell::new(0),
             small_used_bytes: Cell::new(0),
@@ -98,9 +99,12 @@ impl Pool {
         }
     }
 
-    /// Memory for at least `bytes`.
-    pub(super) fn take(&self, bytes: usize) -> Memory {
-        let Some(class) = class_of(bytes) else { return Memory::Large(self.take_large(bytes)) };
+    /// Memory for at least `bytes`, and whether it is for the taker to ask for its pages.
+    pub(super) fn take(&self, bytes: usize) -> (Memory, bool) {
+        let Some(class) = class_of(bytes) else {
+            let (piece, wants_pages) = self.take_large(bytes);
+            return (Memory::Large(piece), wants_pages);
+        };
         let bytes = BLOCK_BYTES << class;
         self.small_used_bytes.set(self.small_used_bytes.get() + bytes);
         let kept = self.small.borrow_mut()[class].pop();
@@ -108,18 +112,22 @@ impl Pool {
             self.small_free_bytes.set(self.small_free_bytes.get() - bytes);
         }
         self.note(kept.is_some());
-        Memory::Small(kept.unwrap_or_else(|| Small::new(bytes)))
+        (Memory::Small(kept.unwrap_or_else(|| Small::new(bytes))), false)
     }
 
     /// Memory for a frame: see [`crate::World::frame`].
     pub(crate) fn frame(&self, bytes: usize, aligned: usize) -> Frame {
-        Frame::new(self.take_large(Frame::memory_bytes(bytes)), bytes, aligned)
+        let (piece, wants_pages) = self.take_large(Frame::memory_bytes(bytes));
+        if wants_pages {
+            real::memory::populate(piece.base(), piece.len());
+        }
+        Frame::new(piece, bytes, aligned)
     }
 
-    fn take_large(&self, bytes: usize) -> Piece {
+    fn take_large(&self, bytes: usize) -> (Piece, bool) {
         let (piece, recycled) = self.large.take(bytes);
         self.note(recycled);
-        piece
+        (piece, !recycled && self.paging == Paging::Ahead)
     }
 
     /// Counts; what is fresh makes others give way.

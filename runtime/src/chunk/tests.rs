@@ -236,3 +236,20 @@ fn no_two_pieces_share_a_byte() {
     drop(chunks);
     assert!(all_bytes(&pool) <= 4 << 20, "{:?}", pool.stats());
 }
+
+#[test]
+fn a_lazy_chunk_asks_for_pages_as_it_is_filled_and_only_if_they_are_fresh() {
+    const STEP: usize = PAGING_STEP_BYTES;
+    let pool = Pool::new(Paging::Ahead, 16 * STEP);
+    let chunk = Chunk::lazy(&pool, 4 * STEP);
+    let mut paged = vec![chunk.0.paged.get()];
+    for count in [1, STEP - 1, STEP + 1, 2 * STEP - 1] {
+        chunk.push(&vec![7; count]).unwrap();
+        paged.push(chunk.0.paged.get());
+    }
+    assert_eq!(paged, [0, STEP, STEP, 3 * STEP, 4 * STEP]);
+    assert!(chunk.as_bytes() == vec![7; 4 * STEP]);
+    drop(chunk);
+    let (recycled, eager) = (Chunk::lazy(&pool, 4 * STEP), Chunk::new(&pool, 4 * STEP));
+    assert_eq!([recycled.0.paged.get(), eager.0.paged.get()], [4 * STEP; 2]);
+}

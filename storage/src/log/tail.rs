@@ -172,7 +172,7 @@ impl Part {
             };
             if room == 0 {
                 debug_assert!(self.append_at.is_multiple_of(BLOCK_BYTES as u32));
-                let chunk = world.chunk(chunk_bytes);
+                let chunk = world.lazy_chunk(chunk_bytes);
                 made(self.append_at, chunk.capacity());
                 self.held.push_back(Held { start: self.append_at, chunk });
                 continue;
