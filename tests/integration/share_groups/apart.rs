@@ -241,7 +241,7 @@ fn letters_that_wait_are_left_to_the_next_leader() {
 }
 
 #[test]
-fn a_member_that_has_waited_in_line_is_told_that_its_acknowledgement_was_not_written() {
+fn a_member_behind_a_line_is_told_that_its_acknowledgement_was_not_written() {
     let Some((mut cluster, [mut client, _])) = two("line-unwritten", STATES) else { return };
     set(&mut client, &[("share.auto.offset.reset", "earliest")]);
     produce(&mut client, 1);

@@ -2,12 +2,15 @@
 
 use std::collections::VecDeque;
 
+use protocol::batch::Compression;
+use protocol::batch::builder::BatchBuilder;
 use tests::broker::Plan;
 
 use super::offsets::progress;
 use super::*;
 use crate::groups::member::delete_topic;
 use crate::retention::until;
+use crate::transactions::{Dialect, Producer};
 
 const MEMBERS: usize = 12;
 
@@ -116,4 +119,52 @@ fn the_whole_line_hears_that_its_topic_is_gone() {
         let told = member.hear(asked);
         assert!(told.as_ref().map_or(true, Vec::is_empty), "{told:?}");
     }
+}
+
+#[test]
+fn the_last_words_of_members_that_hang_up_at_once_count_and_nothing_is_left_of_them() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    let metric = |name| server.plan.metric(name).unwrap();
+    for round in 0..10 {
+        let offsets = round * MEMBERS as i64..;
+        for (member, offset) in members.iter_mut().zip(offsets.clone()) {
+            produce(&mut client, 1);
+            assert_eq!(member.wait_for_some(1), [(offset, offset, 1)]);
+        }
+        for (mut member, offset) in members.drain(..).zip(offsets) {
+            member.wait_ms = 60_000;
+            member.ask(1, &[(offset, offset, ACCEPT)]);
+        }
+        until("the window is forgotten", || metric("corelog_share_partitions") == 0.0);
+        assert_eq!(progress(&mut client), Ok(((round + 1) * MEMBERS as i64, 0)));
+        members.extend((0..MEMBERS).map(|it| Member::join(&server, &format!("m{round}-{it}"))));
+    }
+}
+
+#[test]
+fn a_large_batch_reaches_a_member_that_waits() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    let (mut builder, mut large) = (BatchBuilder::new(Compression::None), Vec::new());
+    builder.append(None, Some(&vec![7; 200_000]), &[], now_ms()).unwrap();
+    builder.build(&mut large).unwrap();
+    for (member, first) in members.iter_mut().zip((0..).step_by(2)) {
+        produce(&mut client, 1);
+        assert_eq!(member.wait_for_some(1), [(first, first, 1)]);
+        let asked = stand_in_line(&server.plan, member, 1, &[(first, first, ACCEPT)]);
+        write(&mut client, &large);
+        assert_eq!(member.hear(asked), Ok(vec![(first + 1, first + 1, 1)]));
+        assert_eq!(member.acknowledge(&[(first + 1, first + 1, ACCEPT)]), ErrorCode::None);
+    }
+    assert_eq!(progress(&mut client), Ok((2 * MEMBERS as i64, 0)));
+}
+
+#[test]
+fn who_waits_behind_an_open_transaction_hears_that_the_group_reads_it_now() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    set(&mut client, &[("share.isolation.level", "read_committed")]);
+    let asked = stand_in_line(&server.plan, &mut members[0], 1, &[]);
+    let mut producer = Producer::begin(&server, "x", Dialect::EpochEach, 60_000);
+    assert_eq!(producer.send("open"), ErrorCode::None);
+    set(&mut client, &[("share.isolation.level", "read_uncommitted")]);
+    assert_eq!(members[0].hear(asked), Ok(vec![(0, 0, 1)]));
 }

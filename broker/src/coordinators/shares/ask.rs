@@ -55,13 +55,13 @@ pub(crate) async fn leave(shard: &Rc<Shard>, who: &Who, partitions: Vec<TopicPar
     for id in partitions {
         let Some(home) = shard.view.home(id) else { continue };
         let who = who.clone();
-        let left = shard.on(home, move |there: Rc<Shard>| {
+        // In the future, not before it: the member's last acknowledgements are in a task that may not have begun yet.
+        let left = shard.on(home, move |there: Rc<Shard>| async move {
             let known = there.shares.known(&Key { group: who.group, partition: id });
             if let Some(share) = known {
                 share.leave(&there, &who.member);
                 there.shares.tidy(&share);
             }
-            async {}
         });
         // A shard that is gone holds nothing back.
         let _gone = left.await;

@@ -38,7 +38,7 @@ use crate::shard::settings;
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(5);
 /// The longest pause after a batch that the queue has taken but not confirmed: each try leaves another copy there.
-const AGAIN_IN_DOUBT_MAX: Duration = Duration::from_secs(600);
+const AGAIN_IN_DOUBT_MAX: Duration = Duration::from_secs(60);
 /// So often it is tried before any letter is given up: for about half a minute, as in Kafka.
 const TRIES_MAX: u32 = 10;
 /// Letters of one batch, and the bytes of records after which no more are added.
@@ -130,7 +130,15 @@ async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
 /// Copies what the group has given up, until nothing of that is left.
 pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
     // It must be known for sure that they are given up.
-    while share.until_written().await.is_ok() && is_in_charge(shard, share) {
+    while share.until_written().await.is_ok() && !shard.is_stopping() {
+        if share.partition.has_resigned() {
+            return;
+        }
+        if !share.goes_on() {
+            // The broker is cut off. When that is over, nothing else would have it begin anew.
+            let _either_way = shard.world.timeout(AGAIN, shard.until_stopping()).await;
+            continue;
+        }
         let mut dead = VecDeque::from(share.look(Window::dead).unwrap_or_default());
         if dead.is_empty() {
             return;
@@ -220,9 +228,9 @@ async fn deliver(
     let is_for_others = || {
         let settings = share.settings(shard);
         let is_wanted = settings.dead_letters.as_ref().is_some_and(|it| *it.topic == *name);
-        !is_wanted || share.partition.has_resigned() || shard.is_stopping()
+        !is_wanted || !is_in_charge(shard, share)
     };
-    loop {
+    while !is_for_others() {
         let asked = find();
         let written = match asked.clone() {
             Ok((queue, leader)) => append_own(shard, queue, leader, batch.clone()).await,
@@ -246,9 +254,8 @@ async fn deliver(
         }
         // Letters wait as long as there is room for them. When there is none, and patience has not helped, the group comes first.
         let is_urgent = |window: &Window| is_overdue && window.is_crowded();
-        // One that is cut off for a moment is in charge again, and nothing would have it begin anew.
-        if written.is_err() && (is_for_others() || is_overdue && !share.goes_on()) {
-            return Err(LeftOver);
+        if written.is_err() && is_for_others() {
+            break;
         }
         if !is_away || share.look(is_urgent) == Some(true) {
             return Ok(written);
@@ -267,6 +274,7 @@ async fn deliver(
         let _either_way = shard.world.timeout(pause, cut_short).await;
         (tries, pause) = (TRIES_MAX.min(tries + 1), pause * 2);
     }
+    Err(LeftOver)
 }
 
 /// The batch that has an offset; `None` if it is gone or cannot be read.
@@ -313,9 +321,6 @@ impl Post<'_> {
     /// Sends each in the first of `forms` in which it is small enough.
     async fn send_all(&self, mut letters: &[Letter<'_>], forms: &[Form]) -> Result<(), LeftOver> {
         while !letters.is_empty() {
-            if self.shard.is_stopping() {
-                return Err(LeftOver);
-            }
             let mut bytes = 0;
             let is_full = |letter: &Letter<'_>| {
                 bytes += letter.record.as_ref().and_then(|it| it.value).map_or(0, <[u8]>::len);

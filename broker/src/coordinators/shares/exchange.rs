@@ -14,14 +14,14 @@ use runtime::ShardId;
 use runtime::sync::Permit;
 
 use super::ask::{Acks, Outcome, acknowledge};
-use super::fetch::{Demand, Part, Sent, fetch};
+use super::fetch::{Asker, Demand, Part, Sent, fetch};
 use super::news::Owed;
 use super::states::Key;
 use crate::partitions::read::away::Away;
 use crate::partitions::read::patience::Patience;
 use crate::shard::Shard;
 
-/// The most that a request which went to another shard brings, beside its first batch: memory for it is only taken when it is back.
+/// The most that a request which went to another shard brings: memory for it is only taken when it is back.
 const AWAY_BYTES_MAX: usize = 64 * 1024;
 
 /// What a member is answered.
@@ -45,7 +45,17 @@ pub(crate) async fn exchange(
     let may_go = client.has_caught_up.get() && shard.fetch_memory.free() >= AWAY_BYTES_MAX as u64;
     let exchanged = match only_home(shard, partitions) {
         Some(home) if home != shard.id && may_go => {
-            away(shard, home, (acks, demand), partitions, client).await
+            let brought = away(shard, home, (acks, &demand), partitions, client).await;
+            let is_too_large = |part: &Part| part.seen.is_too_large;
+            if brought.parts.iter().all(Part::is_empty)
+                && brought.parts.iter().any(is_too_large)
+                && !client.has_left()
+            {
+                let large = here(shard, Vec::new(), &demand, partitions, client).await;
+                Exchanged { acks: brought.acks, ..large }
+            } else {
+                brought
+            }
         }
         _ => here(shard, acks, &demand, partitions, client).await,
     };
@@ -68,10 +78,14 @@ async fn here(
 ) -> Exchanged {
     let (who, may_stand_in_line) = (&demand.who, only_home(shard, partitions) == Some(shard.id));
     let (mut owed, mut outcomes, mut urgent) = (Owed::default(), Vec::new(), Vec::new());
+    let known = |partition| shard.shares.known(&Key { group: Arc::clone(&who.group), partition });
+    let reads = |id: &TopicPartition| {
+        known(*id).is_some_and(|it| it.goes_on() && it.readers.borrow().has(&who.member))
+    };
+    let was_reader = partitions.iter().all(reads);
     let mut makes_room = false;
     for one in acks {
-        let key = Key { group: Arc::clone(&who.group), partition: one.partition };
-        let share = shard.shares.known(&key).filter(|it| it.goes_on() && it.line.free() == 0);
+        let share = known(one.partition).filter(|it| it.goes_on() && it.line.free() == 0);
         let Some(share) = share.filter(|_| may_stand_in_line) else {
             urgent.push(one);
             continue;
@@ -93,7 +107,8 @@ async fn here(
         // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
         shard.world.turn().await;
     }
-    let (parts, loan) = fetch(shard, demand, partitions, (client, &owed)).await;
+    let asker = Asker { client, owed: &owed, was_reader };
+    let (parts, loan) = fetch(shard, demand, partitions, asker).await;
     owed.settle(&mut outcomes).await;
     outcomes.extend(urgent.await);
     Exchanged { acks: outcomes, parts, loan }
@@ -102,11 +117,15 @@ async fn here(
 async fn away(
     shard: &Rc<Shard>,
     home: ShardId,
-    (acks, demand): (Vec<Acks>, Demand),
+    (acks, demand): (Vec<Acks>, &Demand),
     partitions: &[TopicPartition],
     client: &Rc<Patience>,
 ) -> Exchanged {
-    let demand = Demand { max_bytes: demand.max_bytes.min(AWAY_BYTES_MAX), ..demand };
+    let demand = Demand {
+        max_bytes: demand.max_bytes.min(AWAY_BYTES_MAX),
+        at_least_one: false,
+        ..demand.clone()
+    };
     let acknowledged: Vec<TopicPartition> = acks.iter().map(|one| one.partition).collect();
     let asked = partitions.to_vec();
     let mut away = Away::begin(shard, home, move |there, called_off| async move {

@@ -43,10 +43,20 @@ pub(crate) struct Demand {
     /// No more than that, even if a batch has more.
     pub(crate) exactly: bool,
     pub(crate) max_bytes: usize,
+    /// A partition's first batch comes whatever its size (KIP-74).
+    pub(crate) at_least_one: bool,
     /// From then on it takes what there is, however little.
     pub(crate) gathers_until: Nanos,
     /// And from then on whoever else waits, or nothing.
     pub(crate) deadline: Nanos,
+}
+
+/// What a request brings along beside its [`Demand`].
+pub(super) struct Asker<'a> {
+    pub(super) client: &'a Rc<Patience>,
+    pub(super) owed: &'a Rc<Owed>,
+    /// The member was a reader of all partitions when the request came. If it is none any more, its session has ended.
+    pub(super) was_reader: bool,
 }
 
 /// What a member gets of one partition.
@@ -82,6 +92,11 @@ impl Part {
         Self::nothing(Seen { has_left: true, ..Seen::default() })
     }
 
+    /// Whether it has neither records nor an error.
+    pub(super) fn is_empty(&self) -> bool {
+        self.error == ErrorCode::None && self.acquired.is_empty()
+    }
+
     fn records(&self) -> i64 {
         self.acquired.iter().map(|one| one.last - one.first + 1).sum()
     }
@@ -107,17 +122,15 @@ pub(super) async fn fetch(
     shard: &Rc<Shard>,
     demand: &Demand,
     partitions: &[TopicPartition],
-    (client, owed): (&Rc<Patience>, &Rc<Owed>),
+    Asker { client, owed, was_reader }: Asker<'_>,
 ) -> (Vec<Part>, Option<Permit>) {
     let most = demand.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
     let mut waited = false;
     loop {
         let mut loan = shard.fetch_memory.acquire(most).await;
-        let parts = take_all(shard, demand, partitions, waited).await;
+        let parts = take_all(shard, demand, partitions, was_reader || waited).await;
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
-        let any = |part: &Part| {
-            part.error != ErrorCode::None || !part.acquired.is_empty() || part.seen.has_left
-        };
+        let any = |part: &Part| !part.is_empty() || part.seen.has_left || part.seen.is_too_large;
         let is_over =
             shard.world.now() >= demand.deadline || shard.is_stopping() || client.has_left();
         if parts.iter().any(any) || is_over {
@@ -164,7 +177,7 @@ async fn take_all(
     shard: &Rc<Shard>,
     demand: &Demand,
     partitions: &[TopicPartition],
-    has_waited: bool,
+    has_entered: bool,
 ) -> Vec<Part> {
     let mut left = Left { records: demand.records, bytes: demand.max_bytes };
     let absent = |id: &TopicPartition| Part::error(shard.view.absent(*id));
@@ -172,11 +185,11 @@ async fn take_all(
     for (home, slots) in homes(shard, partitions) {
         let asked: Vec<TopicPartition> = slots.iter().map(|slot| partitions[*slot]).collect();
         let taken = if home == shard.id {
-            take_here(shard, demand, &asked, left, has_waited).await
+            take_here(shard, demand, &asked, left, has_entered).await
         } else {
             let demand = demand.clone();
             let there = shard.on(home, move |there: Rc<Shard>| async move {
-                let taken = take_here(&there, &demand, &asked, left, has_waited).await;
+                let taken = take_here(&there, &demand, &asked, left, has_entered).await;
                 taken.into_iter().map(Part::pack).collect::<Vec<Sent>>()
             });
             match there.await {
@@ -211,13 +224,13 @@ async fn take_here(
     demand: &Demand,
     partitions: &[TopicPartition],
     mut left: Left,
-    has_waited: bool,
+    has_entered: bool,
 ) -> Vec<Part> {
     // All of them first, so that states which are not known yet are read side by side.
     let find = |id: &TopicPartition| {
         let key = Key { group: Arc::clone(&demand.who.group), partition: *id };
         let member = &demand.who.member;
-        if has_waited
+        if has_entered
             && shard.shares.known(&key).is_none_or(|share| !share.readers.borrow().has(member))
         {
             return None;
@@ -299,7 +312,10 @@ async fn take(
         let records = usize::try_from(reach.unwrap_or(left.records)).unwrap_or(usize::MAX);
         let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
         let bytes = bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(left.bytes);
-        let mut found = partition.visible(committed).read(shard, from, bytes, true).await;
+        // A guess must not be what a batch is too large for.
+        let bytes = if demand.at_least_one { bytes } else { left.bytes };
+        let mut found =
+            partition.visible(committed).read(shard, from, bytes, demand.at_least_one).await;
         if found.error == ErrorCode::OffsetOutOfRange {
             // The log has moved meanwhile.
             continue;
@@ -308,6 +324,7 @@ async fn take(
             return Err(found.error);
         }
         if found.bytes == 0 {
+            seen.is_too_large = !demand.at_least_one;
             break;
         }
         if !share.readers.borrow().has(&ask.member) {

@@ -32,6 +32,8 @@ pub(super) struct Seen {
     pub(super) again_at: Option<Nanos>,
     /// The member's session has ended meanwhile. What it got now, nobody would give back before its locks run out.
     pub(super) has_left: bool,
+    /// There are records, in a batch that is larger than the request may take.
+    pub(super) is_too_large: bool,
 }
 
 /// Acknowledgements that count already, and must be written before their member is answered: up to which change of which window.
@@ -81,11 +83,16 @@ pub(super) fn news(
 }
 
 /// What may bring records of one partition: something is given back or finished, or something new is written.
-fn opening(shard: &Shard, key: &Key, seen: Seen, in_line: Option<&Rc<Owed>>) -> LocalFuture<()> {
+fn opening(
+    shard: &Rc<Shard>,
+    key: &Key,
+    seen: Seen,
+    in_line: Option<&Rc<Owed>>,
+) -> LocalFuture<()> {
     // One that is gone is news.
     let Some(share) = shard.shares.known(key) else { return Box::pin(async {}) };
     let settings = share.settings(shard);
-    let in_line = in_line.cloned();
+    let (shard, in_line) = (Rc::clone(shard), in_line.cloned());
     Box::pin(async move {
         // Who leaves records to others for a moment must not stand before them.
         let may_stand = seen.again_at.is_none() && !has_news(&share, &settings, seen);
@@ -94,19 +101,28 @@ fn opening(shard: &Shard, key: &Key, seen: Seen, in_line: Option<&Rc<Owed>>) -> 
             _ => None,
         };
         in_line.iter().for_each(|owed| owed.hurry());
-        while !has_news(&share, &settings, seen) {
-            let has_room = share.look(|it| it.next(&settings.rules)).flatten().is_some();
-            let goes_on = async {
-                share.on_change().await;
-                true
-            };
-            if !has_room {
-                goes_on.await;
-            } else if !or(goes_on, grows(&share, &settings)).await {
-                return;
+        let is_altered = async {
+            while share.settings(&shard) == settings {
+                shard.view.until_advanced().await;
             }
-        }
+        };
+        or(until_news(&share, &settings, seen), is_altered).await;
     })
+}
+
+async fn until_news(share: &SharePartition, settings: &GroupSettings, seen: Seen) {
+    while !has_news(share, settings, seen) {
+        let has_room = share.look(|it| it.next(&settings.rules)).flatten().is_some();
+        let changes = async {
+            share.on_change().await;
+            true
+        };
+        if !has_room {
+            changes.await;
+        } else if !or(changes, grows(share, settings)).await {
+            return;
+        }
+    }
 }
 
 /// Whether there is something to hand out that was not there when the member looked, or the window is not served any more.

@@ -133,6 +133,7 @@ async fn serve(
             gathers_until: now + GATHER_MAX,
             // What cannot be read is told at once.
             deadline: if found.unknown.is_empty() { deadline } else { now },
+            at_least_one: true,
             max_bytes: usize::try_from(body.max_bytes)
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),
