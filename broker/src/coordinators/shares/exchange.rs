@@ -51,8 +51,10 @@ pub(crate) async fn exchange(
                 && brought.parts.iter().any(is_too_large)
                 && !client.has_left()
             {
-                let large = here(shard, Vec::new(), &demand, partitions, client).await;
-                Exchanged { acks: brought.acks, ..large }
+                // It has entered there. Its session may have ended since, and it must not enter again.
+                let asker = Asker { client, owed: &Rc::default(), was_reader: true };
+                let (parts, loan) = fetch(shard, &demand, partitions, asker).await;
+                Exchanged { acks: brought.acks, parts, loan }
             } else {
                 brought
             }

@@ -106,11 +106,11 @@ fn opening(
                 shard.view.until_advanced().await;
             }
         };
-        or(until_news(&share, &settings, seen), is_altered).await;
+        or(until_has_news(&share, &settings, seen), is_altered).await;
     })
 }
 
-async fn until_news(share: &SharePartition, settings: &GroupSettings, seen: Seen) {
+async fn until_has_news(share: &SharePartition, settings: &GroupSettings, seen: Seen) {
     while !has_news(share, settings, seen) {
         let has_room = share.look(|it| it.next(&settings.rules)).flatten().is_some();
         let changes = async {
