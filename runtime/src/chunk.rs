@@ -260,8 +260,8 @@ impl Chunk {
         let paged = self.0.paged.get();
         if end > paged {
             let end = end.next_multiple_of(PAGING_STEP_BYTES).min(self.capacity());
-            // SAFETY: `paged` is below `end`, and so inside the allocation.
-            real::memory::populate(unsafe { self.0.base.add(paged) }, end - paged);
+            let from = self.0.base.map_addr(|base| base.saturating_add(paged));
+            real::memory::populate(from, end - paged);
             self.0.paged.set(end);
         }
     }

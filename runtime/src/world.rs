@@ -253,7 +253,7 @@ impl World {
     }
 
     /// The same for a chunk that is filled bit by bit. Fresh memory gets its pages as that goes on: a mebibyte of them at once stops
-    /// the shard for half a millisecond, and for three in a virtual machine whose host must find them first.
+    /// the shard for half a millisecond and more.
     pub fn lazy_chunk(&self, capacity: usize) -> Chunk {
         Chunk::lazy(self.pool(), capacity)
     }
