@@ -58,6 +58,16 @@ fn of(brokers: u8, name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
     Some((cluster, clients))
 }
 
+/// A member at the first broker that has the records 0 to 2, in a group with these settings whose dead letters go to `dlq.t`.
+fn with_three_records(cluster: &Cluster, client: &mut Client, settings: &[(&str, &str)]) -> Member {
+    let earliest = ("share.auto.offset.reset", "earliest");
+    set(client, &[&[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")], settings].concat());
+    produce(client, 3);
+    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
+    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    one
+}
+
 #[test]
 fn a_queue_that_is_away_holds_nobody_up_and_gets_its_letters_later() {
     let Some((mut cluster, [mut client, mut other])) = two("letters-away", "dlq.t") else { return };
@@ -143,11 +153,7 @@ fn a_few_letters_wait_for_their_queue_however_long_it_is_away() {
         return;
     }
     let Some((mut cluster, [mut client, _])) = two("letters-wait", "dlq.t") else { return };
-    let earliest = ("share.auto.offset.reset", "earliest");
-    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
-    produce(&mut client, 3);
-    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
-    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    let mut one = with_three_records(&cluster, &mut client, &[]);
     cluster.brokers[1].kill().unwrap();
     assert_eq!(one.acknowledge(&[(0, 2, REJECT)]), ErrorCode::None);
     let deadline = Instant::now() + 3 * PATIENCE;
@@ -167,11 +173,7 @@ fn letters_that_wait_go_to_the_queue_that_the_group_names_now() {
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(client.create("dlq.other", 1, &allowed), ErrorCode::None);
     cluster.prefer(PATIENCE, |it| vec![if it.topic == "dlq.t" { 2 } else { 1 }]).unwrap();
-    let earliest = ("share.auto.offset.reset", "earliest");
-    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
-    produce(&mut client, 3);
-    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
-    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    let mut one = with_three_records(&cluster, &mut client, &[]);
     cluster.brokers[1].kill().unwrap();
     assert_eq!(one.acknowledge(&[(0, 2, REJECT)]), ErrorCode::None);
     set(&mut client, &[("errors.deadletterqueue.topic.name", "dlq.other")]);
@@ -183,11 +185,7 @@ fn letters_that_wait_go_to_the_queue_that_the_group_names_now() {
 #[test]
 fn letters_that_wait_outlast_their_records() {
     let Some((mut cluster, [mut client, _])) = two("letters-cut", "dlq.t") else { return };
-    let earliest = ("share.auto.offset.reset", "earliest");
-    set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
-    produce(&mut client, 3);
-    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
-    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    let mut one = with_three_records(&cluster, &mut client, &[]);
     cluster.brokers[1].kill().unwrap();
     // The first is on its way already when the others are given up.
     assert_eq!(one.acknowledge(&[(0, 0, REJECT)]), ErrorCode::None);
@@ -213,11 +211,7 @@ fn letters_that_wait_are_left_to_the_next_leader() {
     cluster.await_layout(PATIENCE, |it| it.in_sync.len() == it.replicas.len()).unwrap();
     cluster.prefer(PATIENCE, place([1, 2])).unwrap();
     let copies = ("errors.deadletterqueue.copy.record.enable", "true");
-    let earliest = ("share.auto.offset.reset", "earliest");
-    set(&mut client, &[earliest, copies, ("errors.deadletterqueue.topic.name", "dlq.t")]);
-    produce(&mut client, 3);
-    let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
-    assert_eq!(one.wait_for_some(3), [(0, 2, 1)]);
+    let mut one = with_three_records(&cluster, &mut client, &[copies]);
     cluster.brokers[2].kill().unwrap();
     assert_eq!(one.acknowledge_as(-1, &[(0, 2, REJECT)]), ErrorCode::None);
 
