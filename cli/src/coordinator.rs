@@ -9,7 +9,7 @@ use std::time::Duration;
 use ::broker::config::FileMembers;
 use clap::Args;
 use coordinator::{CoordinatorConfig, Quorum};
-use protocol::metadata::config::{Role, at_start};
+use metadata::config::{Role, at_start};
 use runtime::Io;
 use security::nodes::Node;
 use serde::Deserialize;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use broker::config::{BrokerConfig, Membership};
 use clap::Args;
 use coordinator::{Beginning, Companion, CoordinatorConfig, Quorum};
+use metadata::config::{Role, at_start};
 use protocol::BrokerId;
-use protocol::metadata::config::{Role, at_start};
 use security::nodes::Node;
 
 use crate::error::CliError;

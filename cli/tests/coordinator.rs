@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use client::{ClientError, Peer, PeerConfig};
+use metadata::control::{Command as Wanted, Reply};
 use protocol::ErrorCode;
-use protocol::metadata::control::{Command as Wanted, Reply};
 use protocol::native::Frame;
 use protocol::native::cluster::{Decide, DecideAnswer};
 use runtime::World;

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::metadata::acl::{Acl, AclFilter};
+use metadata::acl::{Acl, AclFilter};
 use protocol::native::configs::Resource;
 use runtime::World;
 

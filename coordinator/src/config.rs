@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use metadata::Record;
 use protocol::Offset;
-use protocol::metadata::Record;
 use runtime::Io;
 use security::tls::Members;
 use storage::Tuning;

@@ -9,11 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use protocol::metadata::control::{
-    Command, Controller as Rules, Decision, Election, Refusal, Registration, Reply,
-};
-use protocol::metadata::record::{BrokerRecord, BrokerState};
-use protocol::metadata::{Image, Record};
+use metadata::control::{Command, Election, Refusal, Registration, Reply};
+use metadata::record::{BrokerRecord, BrokerState};
+use metadata::{Image, Record};
 use protocol::{BrokerId, ErrorCode, Offset};
 use runtime::Nanos;
 use runtime::sync::{Notify, Semaphore};
@@ -21,6 +19,7 @@ use runtime::sync::{Notify, Semaphore};
 use crate::config::CoordinatorConfig;
 use crate::formats::raised_formats;
 use crate::node::{Awaited, Node};
+use crate::rules::{Controller as Rules, Decision};
 use crate::state::decision;
 
 /// How long the watch over the brokers sleeps at most.

@@ -14,9 +14,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use metadata::{Image, Record};
 use protocol::BrokerId;
 use protocol::formats::FORMATS;
-use protocol::metadata::{Image, Record};
 use runtime::{DirectoryLock, FileSystem, ShardId, World};
 use storage::{DataDir, Identity, Manifest, OpenError, Store, StoreConfig, make_durable_dir};
 

@@ -1,7 +1,7 @@
 //! Who keeps the cluster's formats at their level: a later one is allowed only when every member knows it.
 
-use protocol::metadata::Image;
-use protocol::metadata::control::{Command, FeatureUpdate, Refusal};
+use metadata::Image;
+use metadata::control::{Command, FeatureUpdate, Refusal};
 use protocol::{ErrorCode, formats};
 
 use crate::controller::Controller;

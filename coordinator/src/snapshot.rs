@@ -8,11 +8,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes};
+use metadata::snapshot::{self, SnapshotReader};
+use metadata::{Image, Record};
 use protocol::Offset;
 use protocol::batch::RawBatch;
 use protocol::crc::crc32c;
-use protocol::metadata::snapshot::{self, SnapshotReader};
-use protocol::metadata::{Image, Record};
 use runtime::World;
 use storage::{OpenError, make_durable_dir};
 

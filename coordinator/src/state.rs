@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use metadata::{Image, Record, log};
 use protocol::batch::{RawBatch, stamp};
-use protocol::metadata::{Image, Record, log};
 use protocol::{LeaderEpoch, Offset};
 
 use crate::members::Members;

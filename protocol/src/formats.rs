@@ -2,7 +2,7 @@
 //!
 //! A program reads every level up to the newest that it knows, and writes that of the cluster. The level rises only when an
 //! operator says so (`corelog cluster finalize`); until then there is a way back to the release before. Whatever changes
-//! bytes that an older program would read begins a row here, and asks [`Image::formats`](crate::metadata::Image::formats)
+//! bytes that an older program would read begins a row here, and asks `metadata::Image::formats`
 //! before it writes them.
 
 /// The feature that says at which level a cluster's formats are, by the name that Kafka's tools show.

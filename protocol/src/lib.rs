@@ -1,6 +1,7 @@
 //! The words every other crate speaks: ids, offsets, record batches, both dialects. No I/O, no clock.
 
 pub mod batch;
+mod broker_state;
 pub mod crc;
 pub mod epoch;
 pub mod error_code;
@@ -9,7 +10,6 @@ pub mod frame;
 pub mod ids;
 pub mod kafka;
 mod message;
-pub mod metadata;
 #[doc(hidden)]
 pub mod mutation;
 pub mod native;
@@ -23,6 +23,7 @@ pub mod varint;
 pub mod wire;
 
 pub use batch::{BatchError, BatchHeader, CheckedBatch, Compression, RawBatch};
+pub use broker_state::BrokerState;
 pub use epoch::{LeaderEpoch, ProducerEpoch};
 pub use error_code::ErrorCode;
 pub use ids::{BrokerId, PartitionIndex, ProducerId, TopicId, TopicPartition};

@@ -5,7 +5,7 @@
 
 use std::num::NonZeroU32;
 
-use protocol::metadata::{ScramCredential, ScramMechanism};
+use metadata::{ScramCredential, ScramMechanism};
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
 

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use metadata::ScramMechanism;
 use protocol::kafka::Api;
-use protocol::metadata::ScramMechanism;
 use security::scram::Client;
 use security::secret::Secret;
 use tests::place;

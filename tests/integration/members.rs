@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use protocol::metadata::control;
+use metadata::control;
 use protocol::native::cluster::{Decide, Heartbeat};
 use protocol::native::quorum::Greeting;
 use protocol::native::refusal::Refusal;

@@ -4,11 +4,11 @@
 use std::fs;
 use std::process::Command;
 
+use metadata::ScramMechanism;
 use protocol::kafka::Api;
 use protocol::kafka::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
-use protocol::metadata::ScramMechanism;
 use security::base64;
 use security::scram::Client as Scram;
 use security::secret::Secret;

@@ -8,7 +8,7 @@ use client::{
     Admin, Cluster, ClusterConfig, Consumer, ConsumerConfig, NewTopic, Producer, ProducerConfig,
     Record, Seek,
 };
-use protocol::metadata::acl::{Acl, Entry, Operation, Pattern, Permission, ResourceType};
+use metadata::acl::{Acl, Entry, Operation, Pattern, Permission, ResourceType};
 use runtime::sim::{NodeId, Sim};
 use runtime::{TaskClass, World};
 

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use metadata::control::TRANSACTION_VERSION;
 use protocol::batch::RawBatch;
 use protocol::kafka::any::{AnyRequest, AnyResponse};
 use protocol::kafka::api_versions::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
@@ -20,7 +21,6 @@ use protocol::kafka::metadata::{
 };
 use protocol::kafka::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
 use protocol::kafka::{Api, RequestHeader, ResponseFrame};
-use protocol::metadata::control::TRANSACTION_VERSION;
 use protocol::reader::Reader;
 use protocol::{ErrorCode, TopicId};
 use runtime::{ListenOptions, Nanos, Sender, Stream, TaskClass, World};

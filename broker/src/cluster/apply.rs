@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use protocol::metadata::config::TopicConfig;
-use protocol::metadata::image::ApplyError;
-use protocol::metadata::{Changes, Image, Record, Topic, topic_name};
+use metadata::config::TopicConfig;
+use metadata::image::ApplyError;
+use metadata::{Changes, Image, Record, Topic, topic_name};
 use protocol::{LeaderEpoch, TopicId, TopicPartition};
 use runtime::{Map, ShardId};
 use storage::LogConfig;

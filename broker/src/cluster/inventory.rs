@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use protocol::metadata::{Image, Topic};
+use metadata::{Image, Topic};
 use protocol::{BrokerId, Offset, TopicId, TopicPartition};
 use runtime::ShardId;
 use storage::{DataDir, Swept};

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use client::ClientError;
+use metadata::control::Refusal;
 use protocol::ErrorCode;
-use protocol::metadata::control::Refusal;
 use runtime::ShardId;
 
 use crate::shard::Shard;

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use protocol::metadata::control::{
+use metadata::control::{
     AlterConfigs, ConfigOperation, ConfigTarget, NewTopic, OperationKind, Refusal,
 };
-use protocol::metadata::topic_name::{self, AUDIT};
+use metadata::topic_name::{self, AUDIT};
 use protocol::{ErrorCode, TopicId};
 
 use crate::controller::topics::{self, InternalTopic};

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use protocol::ErrorCode;
-use protocol::metadata::config::{ConfigKey, Described, Effect, broker_key, group_key, topic_key};
-use protocol::metadata::control::{
+use metadata::config::{ConfigKey, Described, Effect, broker_key, group_key, topic_key};
+use metadata::control::{
     AlterConfigs, Command, ConfigOperation, ConfigTarget, Mode, OperationKind, Refusal, Reply,
 };
-use protocol::metadata::{Image, Resource, topic_name};
+use metadata::{Image, Resource, topic_name};
+use protocol::ErrorCode;
 
 use crate::controller::audit_topic;
 use crate::controller::decide::{carry_out, decide, unexpected};

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
+use metadata::Image;
+use metadata::control::{Command, FEATURES, Refusal, Reply};
+use metadata::image::ApplyError;
+use metadata::record::{BrokerRecord, BrokerState, MemberKey};
 use protocol::ErrorCode;
 use protocol::formats::FORMATS;
-use protocol::metadata::Image;
-use protocol::metadata::control::{Command, FEATURES, Refusal, Reply};
-use protocol::metadata::image::ApplyError;
-use protocol::metadata::record::{BrokerRecord, BrokerState, MemberKey};
 
 use crate::shard::view::Node;
 use crate::shard::{Gone, Shard};

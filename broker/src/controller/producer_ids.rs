@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::control::{Command, Refusal, Reply};
 use protocol::ProducerId;
-use protocol::metadata::control::{Command, Refusal, Reply};
 use runtime::sync::Semaphore;
 
 use crate::config::BrokerConfig;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use protocol::metadata::Image;
-use protocol::metadata::config::topic_key;
-use protocol::metadata::control::{
+use metadata::Image;
+use metadata::config::topic_key;
+use metadata::control::{
     AddPartitions, Command, CreatedTopic, DeleteTopic, Mode, NewTopic, Refusal, Reply,
 };
-use protocol::metadata::topic_name;
+use metadata::topic_name;
 use protocol::{ErrorCode, TopicId};
 
 use crate::controller::decide::{carry_out, decide, unexpected};

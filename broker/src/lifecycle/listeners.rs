@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::metadata::Endpoint;
+use metadata::Endpoint;
 use runtime::{PortClaim, ShardId, TaskClass, World};
 use security::tls::{Contents, Files, FilesError, Identity, Version};
 

@@ -6,9 +6,9 @@
 
 use std::ops::Range;
 
+use metadata::snapshot::{Snapshot, SnapshotReader};
+use metadata::{Image, Record, log as records};
 use protocol::batch::{CheckedBatch, RawBatch};
-use protocol::metadata::snapshot::{Snapshot, SnapshotReader};
-use protocol::metadata::{Image, Record, log as records};
 use protocol::{Offset, PartitionIndex, TopicPartition};
 use runtime::{ShardId, World, block_on};
 use storage::{

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use protocol::metadata::control::{AlterScram, Command, Reply};
-use protocol::metadata::{ScramMechanism, SecretBytes};
+use metadata::control::{AlterScram, Command, Reply};
+use metadata::{ScramMechanism, SecretBytes};
 use security::scram;
 
 use crate::controller::decide::decide;

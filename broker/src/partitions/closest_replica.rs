@@ -3,8 +3,8 @@
 //! A consumer that names its rack (`client.rack`) asks for that; one that does not is served by leaders only. The leader
 //! alone says who is near. A follower serves those whom the leader has sent, and sends them back whenever it is in doubt.
 
-use protocol::metadata::Image;
-use protocol::metadata::record::BrokerState;
+use metadata::Image;
+use metadata::record::BrokerState;
 use protocol::{BrokerId, TopicPartition};
 
 /// Where the records for a reader come from.
@@ -52,8 +52,8 @@ pub(crate) fn source(
 
 #[cfg(test)]
 mod tests {
-    use protocol::metadata::Record;
-    use protocol::metadata::record::{BrokerRecord, PartitionRecord};
+    use metadata::Record;
+    use metadata::record::{BrokerRecord, PartitionRecord};
     use protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
     use super::*;

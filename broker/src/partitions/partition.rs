@@ -7,12 +7,12 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use metadata::config::TopicConfig;
 use protocol::batch::compress::{DecompressError, check_framing, decompress, output_limit};
 use protocol::batch::records::{Records, largest_record};
 use protocol::batch::{
     BatchError, BatchHeader, CheckedBatch, Compression, RawBatch, RecordError, RecordFault,
 };
-use protocol::metadata::config::TopicConfig;
 use protocol::native::PAYLOAD_BYTES_MAX;
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
 use runtime::Nanos;

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::future::Future;
 use std::rc::Rc;
 
-use protocol::metadata::Image;
+use metadata::Image;
 use protocol::{ErrorCode, PartitionIndex, TopicPartition};
 use runtime::ShardId;
 

@@ -11,8 +11,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::control::Command;
 use protocol::TopicPartition;
-use protocol::metadata::control::Command;
 use runtime::Nanos;
 use storage::{Log, ReadError};
 

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::metadata::control::Refusal;
-use protocol::metadata::quota::{Entity, Named, QuotaKey, Quotas};
+use metadata::control::Refusal;
+use metadata::quota::{Entity, Named, QuotaKey, Quotas};
 use runtime::Nanos;
 
 use crate::server::caller::Principal;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use protocol::metadata::acl::Operation;
+use metadata::acl::Operation;
 use runtime::sync::Semaphore;
 use runtime::{Io, Listener, ShardId, Stream, TaskClass};
 use security::base64;

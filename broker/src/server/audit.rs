@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
-use protocol::metadata::acl::{Operation, ResourceType};
 use runtime::Nanos;
 use serde_json::json;
 

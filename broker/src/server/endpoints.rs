@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::metadata::record::BrokerState;
-use protocol::metadata::{Broker, Image};
+use metadata::record::BrokerState;
+use metadata::{Broker, Image};
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 
 use crate::shard::Shard;

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ::metadata::control::Refusal;
 use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::frame::PREFIX_BYTES;
 use protocol::kafka::header::HeaderError;
 use protocol::kafka::produce::walk::ProduceWalk;
 use protocol::kafka::{Api, RequestHeader};
-use protocol::metadata::control::Refusal;
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 use runtime::Nanos;

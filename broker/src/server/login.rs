@@ -11,12 +11,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::image::ScramCredentials;
+use metadata::{ScramCredential, ScramMechanism};
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use protocol::metadata::image::ScramCredentials;
-use protocol::metadata::{ScramCredential, ScramMechanism};
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{EncodeError, Version, Wire};
 use runtime::{Nanos, ShardId};

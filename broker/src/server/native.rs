@@ -6,9 +6,9 @@
 
 use std::rc::Rc;
 
+use ::metadata::Image;
+use ::metadata::control;
 use bytes::Bytes;
-use protocol::metadata::Image;
-use protocol::metadata::control;
 use protocol::native::outcomes::Outcome;
 use protocol::native::refusal::Refusal;
 use protocol::native::{Encoder, FRAME_BYTES_MAX, Frame, FrameError, Kind, frame_size};

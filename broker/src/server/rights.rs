@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use protocol::metadata::acl::{Acls, CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::Refusal;
-use protocol::metadata::{Image, Topic};
+use metadata::acl::{Acls, CLUSTER, Operation, ResourceType};
+use metadata::control::Refusal;
+use metadata::{Image, Topic};
 use protocol::{ErrorCode, TopicId};
 use runtime::Map;
 

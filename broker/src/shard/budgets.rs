@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use protocol::metadata::quota::{Amount, Entity, QuotaKey};
+use metadata::quota::{Amount, Entity, QuotaKey};
 use runtime::Nanos;
 
 use crate::shard::quota::BURST;
@@ -115,7 +115,7 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
-    use protocol::metadata::quota::Named;
+    use metadata::quota::Named;
 
     use super::*;
 

@@ -8,8 +8,8 @@
 //! Brokers prove it whenever the cluster has a key; it is asked for only where `authorization` is set. The key never
 //! travels between brokers.
 
+use metadata::record::MemberKey;
 use protocol::BrokerId;
-use protocol::metadata::record::MemberKey;
 use ring::hmac;
 
 /// In the place of a Kafka API's number: this call is about the caller itself.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{ClientError, Peer, PeerConfig};
+use metadata::record::MemberKey;
 use protocol::kafka::{Api, Request};
-use protocol::metadata::record::MemberKey;
 use protocol::native::kafka_call::{Answer, Call};
 use protocol::native::{Encoder, Frame, FrameError, produce};
 use protocol::reader::Reader;

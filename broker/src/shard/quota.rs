@@ -6,8 +6,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use protocol::metadata::control::{Command, Mode, Refusal, Reply};
-use protocol::metadata::{Image, topic_name};
+use metadata::control::{Command, Mode, Refusal, Reply};
+use metadata::{Image, topic_name};
 use protocol::{ErrorCode, TopicId};
 use runtime::Nanos;
 
@@ -148,10 +148,10 @@ fn refused(command: &Command, wait: Duration) -> Option<Reply> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::metadata::Record;
-    use protocol::metadata::control::{AddPartitions, CreatedTopic, NewTopic};
-    use protocol::metadata::image::ConfigMap;
-    use protocol::metadata::record::PartitionRecord;
+    use metadata::Record;
+    use metadata::control::{AddPartitions, CreatedTopic, NewTopic};
+    use metadata::image::ConfigMap;
+    use metadata::record::PartitionRecord;
     use protocol::{BrokerId, LeaderEpoch, PartitionIndex};
 
     use super::*;

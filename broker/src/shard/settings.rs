@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use protocol::batch::Compression;
-use protocol::metadata::config::{
+use metadata::config::{
     CompressionType, Layers, Role, TimestampType, TopicConfig, at_start, broker_key,
     connections_by_address,
 };
-use protocol::metadata::image::ConfigMap;
-use protocol::metadata::{Image, Topic};
+use metadata::image::ConfigMap;
+use metadata::{Image, Topic};
+use protocol::batch::Compression;
 use storage::{CompactionConfig, CompactionLimits, LogConfig};
 
 use crate::config::{BrokerConfig, Serving};

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use protocol::metadata::acl::Acls;
-use protocol::metadata::image::{ApplyError, Partition};
-use protocol::metadata::record::{BrokerState, Endpoint};
-use protocol::metadata::{Changes, Image, Record};
+use metadata::acl::Acls;
+use metadata::image::{ApplyError, Partition};
+use metadata::record::{BrokerState, Endpoint};
+use metadata::{Changes, Image, Record};
 use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos, ShardId};

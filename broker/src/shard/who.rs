@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use protocol::metadata::acl::{Acls, Operation, ResourceType, Subject, Verdict};
+use metadata::acl::{Acls, Operation, ResourceType, Subject, Verdict};
 
 use crate::config::Authorization;
 

@@ -1,6 +1,6 @@
 //! Rules that say who may do what.
 
-use protocol::metadata::acl::{Acl, AclFilter};
+use metadata::acl::{Acl, AclFilter};
 
 use super::Admin;
 use crate::error::ClientError;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::metadata::ScramMechanism;
+use metadata::ScramMechanism;
 use security::scram;
 use security::secret::Secret;
 

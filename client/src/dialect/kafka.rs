@@ -17,6 +17,7 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::control::TRANSACTION_VERSION;
 use protocol::epoch::ProducerEpoch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TopicId};
@@ -26,7 +27,6 @@ use protocol::kafka::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use protocol::kafka::{Api, Request, RequestHeader, ResponseHeader};
-use protocol::metadata::control::TRANSACTION_VERSION;
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
+use metadata::ScramMechanism;
 use protocol::error_code::ErrorCode;
 use protocol::kafka::Request;
 use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use protocol::metadata::ScramMechanism;
 use protocol::reader::{DecodeError, Reader};
 use protocol::wire::{Version, Wire};
 use runtime::{TaskClass, World};

@@ -4,6 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use metadata::control::TRANSACTION_VERSION;
 use protocol::error_code::ErrorCode;
 use protocol::kafka::add_offsets_to_txn::AddOffsetsToTxnResponse;
 use protocol::kafka::any::{AnyRequest, AnyResponse};
@@ -23,7 +24,6 @@ use protocol::kafka::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use protocol::kafka::{Api, RequestHeader, ResponseFrame};
-use protocol::metadata::control::TRANSACTION_VERSION;
 use protocol::reader::Reader;
 use runtime::{Sender, Stream, World};
 

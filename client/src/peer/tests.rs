@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::BytesMut;
+use metadata::record::BrokerState;
 use protocol::ErrorCode;
-use protocol::metadata::record::BrokerState;
 use protocol::native::cluster::{Heartbeat, HeartbeatAnswer};
 use protocol::native::refusal::Refusal;
 use protocol::native::{FRAME_BYTES_MAX, Frame, Kind, frame_size, hello};

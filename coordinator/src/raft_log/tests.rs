@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use metadata::Image;
 use protocol::BrokerId;
-use protocol::metadata::Image;
 use runtime::ShardId;
 use runtime::sim::Sim;
 use storage::{DataDir, Identity, StoreConfig};

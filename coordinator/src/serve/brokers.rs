@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
-use protocol::metadata::control::{Command, Reply};
-use protocol::metadata::snapshot;
+use metadata::control::{Command, Reply};
+use metadata::snapshot;
 use protocol::native::cluster::{
     Decide, DecideAnswer, Follow, FollowAnswer, Heartbeat, HeartbeatAnswer, Part,
 };

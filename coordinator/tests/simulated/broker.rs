@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use client::{ClientError, Peer, PeerConfig};
+use metadata::control::{Command, Lost, Refusal, Registration, Reply};
+use metadata::record::{BrokerRecord, BrokerState};
+use metadata::snapshot::SnapshotReader;
+use metadata::{Image, Record, log};
 use protocol::batch::RawBatch;
-use protocol::metadata::control::{Command, Lost, Refusal, Registration, Reply};
-use protocol::metadata::record::{BrokerRecord, BrokerState};
-use protocol::metadata::snapshot::SnapshotReader;
-use protocol::metadata::{Image, Record, log};
 use protocol::native::cluster::{
     Decide, DecideAnswer, Follow, FollowAnswer, Heartbeat, HeartbeatAnswer,
 };

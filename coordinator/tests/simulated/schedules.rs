@@ -10,8 +10,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::{Image, Record};
 use protocol::Offset;
-use protocol::metadata::{Image, Record};
 use protocol::native::quorum::Quorum as Ask;
 use runtime::sim::{DiskFaults, LinkFaults, Sim};
 use runtime::{TaskClass, World};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::metadata::control::{Command, Mode, NewTopic, Reply};
-use protocol::metadata::record::BrokerState;
+use metadata::control::{Command, Mode, NewTopic, Reply};
+use metadata::record::BrokerState;
 use protocol::native::cluster::Heartbeat;
 use protocol::{BrokerId, ErrorCode};
 use runtime::{TaskClass, World};
@@ -27,7 +27,7 @@ async fn live(world: World, id: i32, coordinators: u32) {
 
 /// The brokers that serve, as soon as they are as many as wanted.
 async fn until_serving(asker: &mut Asker, wanted: &[i32]) {
-    let mut image = protocol::metadata::Image::new();
+    let mut image = metadata::Image::new();
     loop {
         asker.follow(&mut image, 100).await;
         let serving = image.brokers().filter(|it| it.state == BrokerState::Serving);
@@ -65,7 +65,7 @@ fn a_broker_serves_while_it_is_heard_of() {
         until_serving(&mut asker, &[1, 3]).await;
         let took = world.now().since(since);
         assert!(took < Duration::from_millis(900), "{took:?}");
-        let mut image = protocol::metadata::Image::new();
+        let mut image = metadata::Image::new();
         asker.follow(&mut image, 0).await;
         let topic = image.topic_by_name("t").unwrap();
         let gone = BrokerId::new(2).unwrap();
@@ -96,7 +96,7 @@ fn a_new_controller_fences_nobody_who_lives() {
             there.spawn(TaskClass::Serve, live(there.clone(), id.cast_signed(), 3));
         }
         until_serving(&mut asker, &[1, 2]).await;
-        let mut image = protocol::metadata::Image::new();
+        let mut image = metadata::Image::new();
         asker.follow(&mut image, 0).await;
         let version = image.version();
         for round in 0..4 {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::metadata::Image;
-use protocol::metadata::control::{Command, Reply};
+use metadata::Image;
+use metadata::control::{Command, Reply};
 use protocol::native::quorum::Quorum as Ask;
 use runtime::World;
 

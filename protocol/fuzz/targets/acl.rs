@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use protocol::metadata::acl::{
+use metadata::acl::{
     Acl, AclFilter, Acls, Entry, Operation, Pattern, PatternFilter, Permission, ResourceType, Subject, Verdict,
 };
 

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use protocol::metadata::ScramMechanism;
+use metadata::ScramMechanism;
 use security::scram::{Client, ITERATIONS, ScramError, Server, credential};
 use security::secret::Secret;
 use security::{plain, token};

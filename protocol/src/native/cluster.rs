@@ -4,7 +4,7 @@ use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::no_payload;
-use crate::metadata::record::BrokerState;
+use crate::BrokerState;
 
 /// A broker says that it lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ import org.apache.kafka.common.config.ConfigDef.ConfigKey;
 import org.apache.kafka.common.config.ConfigDef.Type;
 
 /**
- * Prints every setting of the Kafka on the class path: protocol/tests/kafka-4.4-settings.tsv. The classes are Kafka's own
+ * Prints every setting of the Kafka on the class path: metadata/tests/kafka-4.4-settings.tsv. The classes are Kafka's own
  * and no interface of it, so they are found by name.
  */
 public class Settings {

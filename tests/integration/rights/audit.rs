@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use metadata::topic_name::AUDIT;
 use protocol::ErrorCode;
 use protocol::kafka::Api;
 use protocol::kafka::alter_client_quotas::{self, AlterClientQuotasRequest};
@@ -16,7 +17,6 @@ use protocol::kafka::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
 };
 use protocol::kafka::incremental_alter_configs::{self, IncrementalAlterConfigsRequest};
-use protocol::metadata::topic_name::AUDIT;
 use serde_json::Value;
 use tests::cluster::Cluster;
 use tests::place;

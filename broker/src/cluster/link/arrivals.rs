@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
 use protocol::TopicPartition;
-use protocol::metadata::Image;
 use runtime::Nanos;
 
 use crate::cluster::apply::{self, Home};

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
+use metadata::Image;
+use metadata::record::BrokerRecord;
 use protocol::BrokerId;
 use protocol::formats::{self, REGISTRATIONS};
-use protocol::metadata::Image;
-use protocol::metadata::record::BrokerRecord;
 use storage::{Manifest, OpenError};
 
 use crate::controller::decide::ChangeError;

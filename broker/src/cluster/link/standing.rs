@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use metadata::record::BrokerState;
 use protocol::Offset;
-use protocol::metadata::record::BrokerState;
 use runtime::Nanos;
 
 /// The controller does not give up on a broker sooner after it has sent a heartbeat; it waits for 2 s.

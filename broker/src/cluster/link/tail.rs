@@ -1,8 +1,8 @@
 //! The metadata as the coordinators tell it: batch by batch, or a snapshot in parts.
 
+use metadata::snapshot::SnapshotReader;
+use metadata::{Image, Record, log};
 use protocol::batch::RawBatch;
-use protocol::metadata::snapshot::SnapshotReader;
-use protocol::metadata::{Image, Record, log};
 use protocol::native::cluster::{FollowAnswer, Part};
 use protocol::{BrokerId, Offset};
 

@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::{Image, Resource};
+use metadata::acl::{Operation, ResourceType};
+use metadata::{Image, Resource};
 use protocol::{ErrorCode, TopicId};
 use uuid::Builder;
 

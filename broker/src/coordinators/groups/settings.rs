@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::metadata::Image;
-use protocol::metadata::config::{Layers, broker_key};
+use metadata::Image;
+use metadata::config::{Layers, broker_key};
 
 use super::classic::Rules;
 use super::consumer::{self, Assignor};

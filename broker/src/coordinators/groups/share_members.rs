@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::metadata::config::{Layers, group_key};
-use protocol::metadata::{Image, Resource};
+use metadata::config::{Layers, group_key};
+use metadata::{Image, Resource};
 use protocol::{ErrorCode, TopicPartition};
 use runtime::sync::oneshot;
 

@@ -16,8 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metadata::control::NewTopic;
 use protocol::ErrorCode;
-use protocol::metadata::control::NewTopic;
 use runtime::Nanos;
 
 use super::classic::Asker;

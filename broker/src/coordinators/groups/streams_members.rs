@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Resource;
+use metadata::config::group_key;
 use protocol::ErrorCode;
-use protocol::metadata::Resource;
-use protocol::metadata::config::group_key;
 use runtime::sync::OneReceiver;
 
 use super::consumer::Refusal;

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_lite::future::or;
+use metadata::config::{broker_key, topic_key};
+use metadata::control::{Mode, NewTopic, Refusal};
+use metadata::{Image, topic_name};
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::records::{Header, Record};
-use protocol::metadata::config::{broker_key, topic_key};
-use protocol::metadata::control::{Mode, NewTopic, Refusal};
-use protocol::metadata::{Image, topic_name};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 
 use super::partition::SharePartition;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use protocol::metadata::config::{Layers, group_key};
-use protocol::metadata::control::SHARE_VERSION;
-use protocol::metadata::{Image, Resource};
+use metadata::config::{Layers, group_key};
+use metadata::control::SHARE_VERSION;
+use metadata::{Image, Resource};
 
 use super::dead_letters::DeadLetters;
 use super::window::Rules;
@@ -123,7 +123,7 @@ impl GroupSettings {
             dead_letters,
             in_key_order,
             not_before_header,
-            reset: match protocol::metadata::config::offset_reset_back_ms(&reset) {
+            reset: match metadata::config::offset_reset_back_ms(&reset) {
                 Some(back_ms) => Reset::ByDuration(back_ms),
                 None if reset.eq_ignore_ascii_case("earliest") => Reset::Earliest,
                 None => Reset::Latest,

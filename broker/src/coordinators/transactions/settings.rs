@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::metadata::Image;
-use protocol::metadata::config::Layers;
+use metadata::Image;
+use metadata::config::Layers;
 
 use crate::config::BrokerConfig;
 

@@ -7,8 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use protocol::metadata::image::Partition as Placed;
-use protocol::metadata::record::BrokerState;
+use metadata::image::Partition as Placed;
+use metadata::record::BrokerState;
 use protocol::{ErrorCode, Offset};
 use runtime::Nanos;
 use runtime::sync::Notify;

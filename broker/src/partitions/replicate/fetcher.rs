@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{ClientError, Peer};
 use futures_lite::future::{or, poll_once};
-use protocol::metadata::config::TopicConfig;
+use metadata::config::TopicConfig;
 use protocol::native::replica::{AnswerView, Entry, Request};
 use protocol::native::{ENTRIES_MAX, Frame, FrameError};
 use protocol::{BrokerId, LeaderEpoch, TopicPartition};

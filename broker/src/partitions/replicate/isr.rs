@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::control::{AlterInSync, Command, InSyncChange, Reply};
 use protocol::TopicPartition;
-use protocol::metadata::control::{AlterInSync, Command, InSyncChange, Reply};
 use runtime::sync::Notify;
 
 use super::leader::IsrRequest;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::metadata::control::Lost;
+use metadata::control::Lost;
 
 use self::check::Witness;
 use self::cluster::{Cluster, Role};

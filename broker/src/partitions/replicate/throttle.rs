@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use protocol::metadata::Image;
-use protocol::metadata::config::{Layers, ThrottledReplicas};
-use protocol::metadata::image::ConfigMap;
+use metadata::Image;
+use metadata::config::{Layers, ThrottledReplicas};
+use metadata::image::ConfigMap;
 use protocol::{BrokerId, TopicPartition};
 use runtime::Nanos;
 

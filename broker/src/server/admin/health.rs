@@ -9,10 +9,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
+use metadata::image::Partition;
+use metadata::record::BrokerState;
 use protocol::BrokerId;
-use protocol::metadata::Image;
-use protocol::metadata::image::Partition;
-use protocol::metadata::record::BrokerState;
 use runtime::ShardId;
 
 use super::response;
@@ -115,7 +115,7 @@ fn absent(image: &Image, ours: BrokerId, is_cut_off: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::metadata::record::{BrokerRecord, PartitionRecord, Record};
+    use metadata::record::{BrokerRecord, PartitionRecord, Record};
     use protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
     use super::*;

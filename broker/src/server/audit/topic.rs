@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use metadata::topic_name::AUDIT;
 use protocol::ErrorCode;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
-use protocol::metadata::topic_name::AUDIT;
 use runtime::sync::Notify;
 use serde_json::{Value, json};
 

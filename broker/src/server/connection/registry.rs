@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::metadata::image::ScramCredentials;
+use metadata::image::ScramCredentials;
 use runtime::sync::Notify;
 use runtime::{Closer, Map, Nanos, Stream};
 

@@ -3,9 +3,9 @@
 //! 2 fencing has its own error; 4 abortable errors. What joins the transaction is the partition in which the group lives.
 //! Clients that speak KIP-890 leave it to the group's coordinator.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups;

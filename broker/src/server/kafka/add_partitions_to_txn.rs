@@ -5,14 +5,14 @@
 
 use std::rc::Rc;
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::topic_name;
 use protocol::ErrorCode;
 use protocol::kafka::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::topic_name;
 use runtime::Nanos;
 
 use super::{Broken, Request};

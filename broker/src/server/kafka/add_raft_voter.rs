@@ -4,10 +4,10 @@
 //! whole log first, which may take longer than a client waits. The coordinator votes when it runs and has the whole log, which
 //! DescribeQuorum shows. Its directory is not looked at: it says itself which one it has.
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::Refusal;
 
 use super::{Broken, Request};
 use crate::cluster::quorum::{self, Change};

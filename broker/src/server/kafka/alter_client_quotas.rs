@@ -1,12 +1,12 @@
 //! AlterClientQuotas (key 49), versions 0 and 1: say how much users, clients and addresses may take (KIP-546).
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::{AlterQuotas, Command, Mode, Reply};
+use metadata::quota::Amount;
 use protocol::ErrorCode;
 use protocol::kafka::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::{AlterQuotas, Command, Mode, Reply};
-use protocol::metadata::quota::Amount;
 
 use super::{Broken, Request};
 use crate::controller::decide::{carry_out, decide, unexpected};

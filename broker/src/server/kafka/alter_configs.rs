@@ -2,12 +2,12 @@
 //!
 //! What is not named falls back to its default; [`super::incremental_alter_configs`] leaves it alone.
 
+use metadata::acl::Operation;
+use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
 use protocol::ErrorCode;
 use protocol::kafka::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
-use protocol::metadata::acl::Operation;
-use protocol::metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
 
 use super::{Broken, Request};
 use crate::controller::configs::{alter, target};

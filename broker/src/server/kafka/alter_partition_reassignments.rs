@@ -2,13 +2,13 @@
 //!
 //! The answer says that the move has begun; ListPartitionReassignments tells when it is over.
 
+use metadata::Image;
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::{Command, Reassignment, Refusal, Reply};
 use protocol::kafka::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use protocol::metadata::Image;
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::{Command, Reassignment, Refusal, Reply};
 use protocol::{BrokerId, ErrorCode};
 
 use super::elect_leaders::unknown;

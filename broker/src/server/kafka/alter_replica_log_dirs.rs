@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::kafka::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use protocol::metadata::acl::Operation;
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

@@ -1,12 +1,12 @@
 //! AlterShareGroupOffsets (key 91), version 0: a share group without members goes on from other offsets. One that is not there is
 //! made, so that it begins where it shall.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredSharePartition,
     AlteredShareTopic,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::{groups, shares};

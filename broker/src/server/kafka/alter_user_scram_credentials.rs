@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::{AlterScram, Command, Refusal, Reply};
+use metadata::{ScramMechanism, SecretBytes};
 use protocol::ErrorCode;
 use protocol::kafka::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::{AlterScram, Command, Refusal, Reply};
-use protocol::metadata::{ScramMechanism, SecretBytes};
 use security::scram;
 
 use super::{Broken, Request};

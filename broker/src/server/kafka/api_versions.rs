@@ -5,13 +5,13 @@
 //! From version 5 on a client may say which broker of which cluster it means. One that was sent elsewhere, because an
 //! address has changed hands, is told to begin anew with its bootstrap addresses (KIP-1242).
 
+use metadata::control::FEATURES;
 use protocol::ErrorCode;
 use protocol::formats::FORMATS;
 use protocol::kafka::Api;
 use protocol::kafka::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use protocol::metadata::control::FEATURES;
 use protocol::wire::{Version, Wire};
 
 use super::{Broken, Request, with_length};

@@ -1,9 +1,9 @@
 //! What clients are told about replicas, for the APIs that describe a cluster.
 
+use metadata::Image;
+use metadata::image::Partition;
+use metadata::record::BrokerState;
 use protocol::BrokerId;
-use protocol::metadata::Image;
-use protocol::metadata::image::Partition;
-use protocol::metadata::record::BrokerState;
 
 /// Broker ids as the wire carries them.
 pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {

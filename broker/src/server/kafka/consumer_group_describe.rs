@@ -2,14 +2,14 @@
 //!
 //! 1 the protocol of each member. What ShareGroupDescribe needs as well stands here, too.
 
+use metadata::Image;
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::GROUP_VERSION;
 use protocol::ErrorCode;
 use protocol::kafka::consumer_group_describe::{
     AssignedTopic, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
     ConsumerGroupDescribed, ConsumerGroupMember, MemberAssignment,
 };
-use protocol::metadata::Image;
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::GROUP_VERSION;
 
 use super::{Broken, Request, once_each};
 use crate::coordinators::groups::{self, DescribedConsumer, DescribedMember, Partitions};

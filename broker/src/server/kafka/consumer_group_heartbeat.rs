@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::GROUP_VERSION;
 use protocol::ErrorCode;
 use protocol::kafka::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatAssignment,
     HeartbeatTopicPartitions,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::GROUP_VERSION;
 
 use super::{Broken, Request};
 use crate::coordinators::groups::{self, AWAY, Assignor, HeartbeatRequest, LEAVE, Refusal, Told};

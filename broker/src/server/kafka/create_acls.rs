@@ -1,11 +1,11 @@
 //! CreateAcls (key 30), versions 1 to 3: add rules that say who may do what.
 
+use metadata::acl::{Acl, CLUSTER, Entry, Operation, Pattern, Permission, ResourceType};
+use metadata::control::{Command, Refusal, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
-use protocol::metadata::acl::{Acl, CLUSTER, Entry, Operation, Pattern, Permission, ResourceType};
-use protocol::metadata::control::{Command, Refusal, Reply};
 
 use super::{Broken, Request};
 use crate::controller::decide::{carry_out, decide, unexpected};

@@ -1,12 +1,12 @@
 //! CreatePartitions (key 37), versions 0 to 3: give topics more partitions.
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::{AddPartitions, Mode};
 use protocol::ErrorCode;
 use protocol::kafka::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::{AddPartitions, Mode};
 
 use super::{Broken, Request};
 use crate::controller::decide::carry_out;

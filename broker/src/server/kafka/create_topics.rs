@@ -1,13 +1,13 @@
 //! CreateTopics (key 19), versions 2 to 7: create topics, or say what would come of it.
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::config::Described;
+use metadata::control::{CreatedTopic, Mode, NewTopic, Refusal};
 use protocol::ErrorCode;
 use protocol::kafka::create_topics::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::config::Described;
-use protocol::metadata::control::{CreatedTopic, Mode, NewTopic, Refusal};
 
 use super::{Broken, Request};
 use crate::controller::decide::carry_out;

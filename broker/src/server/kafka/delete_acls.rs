@@ -1,12 +1,12 @@
 //! DeleteAcls (key 31), versions 1 to 3: remove rules that say who may do what.
 
+use metadata::acl::{Acl, AclFilter, CLUSTER, Operation, ResourceType};
+use metadata::control::{Command, Refusal, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::delete_acls::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse,
 };
-use protocol::metadata::acl::{Acl, AclFilter, CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::{Command, Refusal, Reply};
 
 use super::describe_acls::{Asked, filter};
 use super::{Broken, Request};

@@ -1,11 +1,11 @@
 //! DeleteRecords (key 21), versions 0 to 2: raise the log start offset; what lies below is gone for good.
 
+use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::kafka::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 };
-use protocol::metadata::acl::Operation;
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

@@ -1,9 +1,9 @@
 //! DeleteShareGroupOffsets (key 92), version 0: a share group without members forgets topics.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::{ErrorCode, TopicPartition};
 
 use super::{Broken, Request};

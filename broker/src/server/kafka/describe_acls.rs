@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use metadata::acl::{
+    Acl, AclFilter, CLUSTER, Operation, Pattern, PatternFilter, Permission, ResourceType,
+};
+use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
-use protocol::metadata::acl::{
-    Acl, AclFilter, CLUSTER, Operation, Pattern, PatternFilter, Permission, ResourceType,
-};
-use protocol::metadata::control::Refusal;
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::Refusal;
+use metadata::quota::{CLIENT_ID, Entity, IP, Named, USER, Values};
 use protocol::ErrorCode;
 use protocol::kafka::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
     EntryData, ValueData,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::Refusal;
-use protocol::metadata::quota::{CLIENT_ID, Entity, IP, Named, USER, Values};
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

@@ -1,10 +1,10 @@
 //! DescribeCluster (key 60), versions 0 to 2: the cluster's id and its brokers.
 
+use metadata::acl::{CLUSTER, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
-use protocol::metadata::acl::{CLUSTER, ResourceType};
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

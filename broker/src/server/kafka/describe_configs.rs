@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
+use metadata::Image;
+use metadata::acl::Operation;
+use metadata::config::Described;
+use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use protocol::metadata::Image;
-use protocol::metadata::acl::Operation;
-use protocol::metadata::config::Described;
-use protocol::metadata::control::Refusal;
 
 use super::{Broken, Request};
 use crate::controller::configs;

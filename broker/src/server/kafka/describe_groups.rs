@@ -2,11 +2,11 @@
 //!
 //! 6 a group that is not there is an error (KIP-1043); before, it is `Dead`.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request, once_each};
 use crate::coordinators::groups::{self, Seen};

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use metadata::Image;
+use metadata::acl::Operation;
 use protocol::kafka::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use protocol::metadata::Image;
-use protocol::metadata::acl::Operation;
 use protocol::{ErrorCode, TopicPartition};
 use runtime::ShardId;
 

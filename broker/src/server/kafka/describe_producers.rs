@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::kafka::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use protocol::metadata::acl::Operation;
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

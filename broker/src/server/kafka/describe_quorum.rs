@@ -1,10 +1,10 @@
 //! DescribeQuorum (key 55), versions 0 to 2: the voters behind the metadata log, and how far each is.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, QuorumListener, QuorumNode,
     QuorumPartitionState, QuorumTopicState, ReplicaState,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::{ErrorCode, TopicId};
 
 use super::{Broken, Request};

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use metadata::Image;
+use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareOffsetsGroup,
     ShareOffsetsGroupResponse, ShareOffsetsPartition as Partition, ShareOffsetsTopic,
     ShareOffsetsTopicResponse,
 };
 use protocol::kafka::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use protocol::metadata::Image;
-use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Broken, Request, list_offsets};

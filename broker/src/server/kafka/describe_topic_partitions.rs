@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::{Image, Topic, topic_name};
 use protocol::ErrorCode;
 use protocol::kafka::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::{Image, Topic, topic_name};
 
 use super::{Broken, Request, brokers};
 use crate::partitions::answer::Answer;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request, once_each};
 use crate::coordinators::transactions;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

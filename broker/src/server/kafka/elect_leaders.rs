@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use metadata::Image;
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::{Command, Election, Refusal, Reply};
 use protocol::ErrorCode;
 use protocol::kafka::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use protocol::metadata::Image;
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::{Command, Election, Refusal, Reply};
 
 use super::{Broken, Request};
 use crate::controller::decide::{decide, image_with, unexpected};

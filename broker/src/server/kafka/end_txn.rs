@@ -3,9 +3,9 @@
 //! 2 fencing has its own error; 4 abortable errors; 5 the answer brings the producer's next epoch (KIP-890). The verdict is on
 //! every replica that counts when it is told; the partitions hear of it afterwards, and the next transaction waits for that.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::end_txn::{EndTxnRequest, EndTxnResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::transactions::{self, EPOCH_EACH, End, Producer};

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use metadata::acl::Operation;
 use protocol::kafka::fetch::head::{FetchHead, FetchWriter};
 use protocol::kafka::fetch::{self, FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
-use protocol::metadata::acl::Operation;
 use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicPartition};
 use runtime::sync::Permit;
 use storage::AbortedTransaction;

@@ -3,11 +3,11 @@
 //! 4 many keys; 6 the state of a share group in a partition. The topics that hold all this come into being with the first
 //! question of somebody who may ask.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::{groups, shares, transactions};

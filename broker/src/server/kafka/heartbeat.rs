@@ -1,8 +1,8 @@
 //! Heartbeat (key 12), versions 0 to 4: a member says that it lives, and learns of a rebalance.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups;

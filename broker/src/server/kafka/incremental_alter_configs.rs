@@ -1,12 +1,12 @@
 //! IncrementalAlterConfigs (key 44), versions 0 and 1: change single configs and leave the others alone (KIP-339).
 
+use metadata::acl::Operation;
+use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
 use protocol::ErrorCode;
 use protocol::kafka::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use protocol::metadata::acl::Operation;
-use protocol::metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
 
 use super::alter_configs::told;
 use super::{Broken, Request};

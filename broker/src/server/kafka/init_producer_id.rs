@@ -4,9 +4,9 @@
 //! it had: what it sent before belongs to the old one. With one the coordinator of that id says who the producer is, and
 //! fences whoever used the id before. 4 fencing has its own error; 5 abortable errors.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::transactions::{self, Init, Producer};

@@ -4,9 +4,9 @@
 //! anything out (KIP-814).
 
 use bytes::Bytes;
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups::{self, JoinRequest};

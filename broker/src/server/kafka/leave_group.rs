@@ -2,9 +2,9 @@
 //!
 //! 3 many members at once, static ones by name (KIP-345).
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups;

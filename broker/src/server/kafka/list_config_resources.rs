@@ -1,11 +1,11 @@
 //! ListConfigResources (key 74), versions 0 and 1: which resources have configs (KIP-1142).
 
+use metadata::Resource;
+use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::kafka::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
-use protocol::metadata::Resource;
-use protocol::metadata::acl::Operation;
 
 use super::{Broken, Request};
 use crate::controller::configs::resource;

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups::{self, Listed};

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use metadata::acl::Operation;
 use protocol::ErrorCode;
 use protocol::kafka::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use protocol::metadata::acl::Operation;
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;

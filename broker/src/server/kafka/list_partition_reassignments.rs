@@ -2,14 +2,14 @@
 
 use std::rc::Rc;
 
+use metadata::Topic;
+use metadata::acl::{Operation, ResourceType};
+use metadata::image::Partition;
 use protocol::ErrorCode;
 use protocol::kafka::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use protocol::metadata::Topic;
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::image::Partition;
 
 use super::{Broken, Request, brokers};
 use crate::partitions::answer::Answer;

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups::compile_expression;

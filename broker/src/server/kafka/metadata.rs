@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::{Image, Topic, topic_name};
 use protocol::kafka::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::{Image, Topic, topic_name};
 use protocol::{ErrorCode, TopicId};
 
 use super::{Broken, Request, brokers};

@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
+use metadata::Topic;
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::PartitionIndex;
 use protocol::kafka::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 };
-use protocol::metadata::Topic;
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Request, close};
 use crate::coordinators::groups::{self, Commit, TopicOffsets};

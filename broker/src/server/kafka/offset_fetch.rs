@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::{ErrorCode, TopicId};
 
 use super::{Broken, Request};

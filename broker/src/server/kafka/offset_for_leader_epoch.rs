@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
+use metadata::acl::Operation;
 use protocol::kafka::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
-use protocol::metadata::acl::Operation;
 use protocol::{ErrorCode, LeaderEpoch};
 
 use super::{Broken, Request};

@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use metadata::Topic;
+use metadata::acl::{Operation, ResourceType};
 use protocol::batch::{Attributes, BatchHeader};
 use protocol::kafka::produce::walk::{ProduceWalk, TopicWalk};
 use protocol::kafka::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceResponse, TopicProduceResponse,
 };
-use protocol::metadata::Topic;
-use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::wire::Wire;
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 

@@ -2,9 +2,9 @@
 //!
 //! It is answered once the controller has taken the request; DescribeQuorum shows when it has left.
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::cluster::quorum::{self, Change};

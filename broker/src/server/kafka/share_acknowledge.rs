@@ -2,14 +2,14 @@
 //!
 //! 2 renews locks. What both this and ShareFetch need stands here, too.
 
+use metadata::Image;
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::SHARE_VERSION;
 use protocol::kafka::share_acknowledge::{
     AcknowledgedPartition, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
     ShareAcknowledgeTopicResponse,
 };
 use protocol::kafka::share_fetch::{ShareLeader, ShareNodeEndpoint};
-use protocol::metadata::Image;
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::SHARE_VERSION;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Broken, Request};

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use metadata::Image;
+use metadata::acl::Operation;
 use protocol::kafka::share_fetch::head::{self, ShareFetchHead, TopicParts};
 use protocol::kafka::share_fetch::{AcquiredRecords, ShareFetchRequest, SharePartitionData};
-use protocol::metadata::Image;
-use protocol::metadata::acl::Operation;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::TaskClass;
 use runtime::sync::Permit;

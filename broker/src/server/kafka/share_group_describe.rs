@@ -1,11 +1,11 @@
 //! ShareGroupDescribe (key 77), version 1: the state and the members of share groups.
 
+use metadata::Image;
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::SHARE_VERSION;
 use protocol::kafka::share_group_describe::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribed, ShareGroupMember,
 };
-use protocol::metadata::Image;
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::SHARE_VERSION;
 
 use super::consumer_group_describe::{Look, assignment};
 use super::{Broken, Request};

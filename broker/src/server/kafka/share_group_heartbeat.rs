@@ -1,10 +1,10 @@
 //! ShareGroupHeartbeat (key 76), version 1: join, stay in, or leave a share group.
 
+use metadata::control::SHARE_VERSION;
 use protocol::ErrorCode;
 use protocol::kafka::share_group_heartbeat::{
     ShareAssignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareTopicPartitions,
 };
-use protocol::metadata::control::SHARE_VERSION;
 
 use super::consumer_group_heartbeat::may_be_member;
 use super::{Broken, Request};

@@ -2,13 +2,13 @@
 //!
 //! 1 the assignor. Descriptions of topologies (KIP-1331) are not kept.
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::STREAMS_VERSION;
 use protocol::kafka::streams_group_describe::{
     DescribedSubtopology, DescribedTopology, StreamsAssignment, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, StreamsGroupDescribed, StreamsGroupMember,
 };
 use protocol::kafka::streams_group_heartbeat::{KeyValue, StreamsTopic};
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::STREAMS_VERSION;
 
 use super::consumer_group_describe::Look;
 use super::{Broken, Request};

@@ -6,14 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::{Mode, NewTopic, STREAMS_VERSION};
+use metadata::topic_name;
 use protocol::ErrorCode;
 use protocol::kafka::streams_group_heartbeat::{
     EndpointPartitions, EndpointToPartitions, StreamsEndpoint, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse, StreamsStatus, Subtopology, TaskIds,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::{Mode, NewTopic, STREAMS_VERSION};
-use protocol::metadata::topic_name;
 use protocol::wire::Wire as _;
 
 use super::consumer_group_heartbeat::may_be_member;

@@ -3,9 +3,9 @@
 //! 5 the kind of group and its protocol are compared (KIP-559).
 
 use bytes::Bytes;
+use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::kafka::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
 use crate::coordinators::groups::{self, SyncRequest};

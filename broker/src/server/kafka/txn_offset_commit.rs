@@ -5,11 +5,11 @@
 
 use std::rc::Rc;
 
+use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 
 use super::offset_commit::check;

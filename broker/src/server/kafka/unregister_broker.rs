@@ -1,8 +1,8 @@
 //! UnregisterBroker (key 64), version 0: forget a broker that will not come back.
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::{Command, Refusal, Reply};
 use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::{Command, Refusal, Reply};
 use protocol::{BrokerId, ErrorCode};
 
 use super::{Broken, Request};

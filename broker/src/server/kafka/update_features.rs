@@ -1,11 +1,11 @@
 //! UpdateFeatures (key 57), versions 0 to 2: change the levels of features that the cluster has agreed on.
 
+use metadata::acl::{Operation, ResourceType};
+use metadata::control::{Command, FeatureUpdate, Mode, Reply, UpgradeType};
 use protocol::ErrorCode;
 use protocol::kafka::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use protocol::metadata::acl::{Operation, ResourceType};
-use protocol::metadata::control::{Command, FeatureUpdate, Mode, Reply, UpgradeType};
 
 use super::{Broken, Request};
 use crate::controller::decide::{decide, unexpected};

@@ -5,11 +5,11 @@
 
 use std::rc::Rc;
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
 use protocol::{ErrorCode, ProducerEpoch, ProducerId};
 use storage::TransactionEnd;
 

@@ -1,11 +1,9 @@
 //! Describe configs and alter configs.
 
+use metadata::acl::Operation;
+use metadata::config::Described;
+use metadata::control::{AlterConfigs, ConfigOperation, ConfigTarget, OperationKind, Refusal};
 use protocol::ErrorCode;
-use protocol::metadata::acl::Operation;
-use protocol::metadata::config::Described;
-use protocol::metadata::control::{
-    AlterConfigs, ConfigOperation, ConfigTarget, OperationKind, Refusal,
-};
 use protocol::native::configs::{
     AlterConfigsView, Change, ChangesView, DescribeAnswer, DescribeConfigsView,
     Described as WireDescribed, Entry, QueryView, Resource,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::metadata::acl::Operation;
+use metadata::acl::Operation;
 use protocol::native::fetch::{Aborted, Answer as Body, Outcome, RequestView};
 use protocol::native::{FrameError, PAYLOAD_BYTES_MAX};
 use protocol::{BrokerId, ErrorCode};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use protocol::metadata::acl::Operation;
-use protocol::metadata::{Image, Topic, topic_name};
+use metadata::acl::Operation;
+use metadata::{Image, Topic, topic_name};
 use protocol::native::TABLES_MAX;
 use protocol::native::metadata::{self as wire, RequestView};
 use protocol::native::topics::TopicRef;

@@ -1,7 +1,7 @@
 //! List offsets and delete records: where partitions begin, end and stood.
 
+use metadata::acl::Operation;
 use protocol::ErrorCode;
-use protocol::metadata::acl::Operation;
 use protocol::native::offsets::{
     Answer as Body, DeleteRecordsView, EARLIEST, LATEST, MAX_TIMESTAMP, Outcome, RequestView,
 };

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use protocol::metadata::acl::{Operation, ResourceType};
+use metadata::acl::{Operation, ResourceType};
 use protocol::native::produce::{Answer as Body, Outcome, Problem, RequestView};
 use protocol::{ErrorCode, TopicPartition};
 

@@ -3,8 +3,8 @@
 //! Every call brings a new id and epoch 0, also when the producer names the id it had: what it sent before belongs
 //! to the old one.
 
+use metadata::acl::ResourceType;
 use protocol::ErrorCode;
-use protocol::metadata::acl::ResourceType;
 use protocol::native::producer::{Answer as Body, Request as Wanted};
 
 use super::{Fault, Request};

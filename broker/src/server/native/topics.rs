@@ -1,8 +1,8 @@
 //! Create topics, delete topics, create partitions: one outcome for each item of the request.
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
 use protocol::TopicId;
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
 use protocol::native::Kind;
 use protocol::native::outcomes::{Answer as Body, Outcome};
 use protocol::native::topics::{

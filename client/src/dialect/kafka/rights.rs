@@ -1,11 +1,9 @@
 //! Rules that say who may do what, in Kafka's numbers.
 
+use metadata::acl::{Acl, AclFilter, Entry, Operation, Pattern, Permission, ResourceType};
 use protocol::kafka::create_acls::{AclCreation, CreateAclsRequest};
 use protocol::kafka::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use protocol::kafka::describe_acls::DescribeAclsRequest;
-use protocol::metadata::acl::{
-    Acl, AclFilter, Entry, Operation, Pattern, Permission, ResourceType,
-};
 
 use super::super::ClientError;
 use super::{Reply, Speaker, refuse};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use metadata::ScramMechanism;
 use protocol::error_code::ErrorCode;
 use protocol::kafka::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -9,7 +10,6 @@ use protocol::kafka::alter_user_scram_credentials::{
 use protocol::kafka::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
-use protocol::metadata::ScramMechanism;
 use security::scram;
 
 use super::{Reply, Speaker, refuse};

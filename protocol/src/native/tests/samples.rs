@@ -1,8 +1,7 @@
 //! One frame of every kind and direction, and what must be found in it.
 
 use super::*;
-use crate::metadata::control::{Command, Reply};
-use crate::metadata::record::BrokerState;
+use crate::BrokerState;
 
 mod quorums;
 
@@ -314,8 +313,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         |e| whole(DECIDE.encode(COMMAND.len(), 7, e), &[COMMAND]),
         |frame| {
             assert_eq!(cluster::Decide::read(frame), Ok(DECIDE));
-            let broker = crate::BrokerId::new(3).unwrap();
-            assert_eq!(Command::decode(frame.payload()), Ok(Command::RemoveBroker(broker)));
+            assert_eq!(frame.payload(), COMMAND);
         },
     ),
     (
@@ -323,7 +321,7 @@ pub(super) const SAMPLES: &[Sample] = &[
         |e| whole(DECIDED.encode(2, 7, e), &[&[0, 6]]),
         |frame| {
             assert_eq!(cluster::DecideAnswer::read(frame), Ok(DECIDED));
-            assert_eq!(Reply::decode(frame.payload()), Ok(Reply::Noted));
+            assert_eq!(frame.payload(), [0, 6]);
         },
     ),
     (

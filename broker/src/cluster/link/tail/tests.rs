@@ -1,6 +1,6 @@
 //! Batches in any cut, snapshots in parts, and what must be refused.
 
-use protocol::metadata::snapshot;
+use metadata::snapshot;
 
 use super::*;
 

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use metadata::control::NewTopic;
 use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupValue;
 use protocol::kafka::streams_group_heartbeat::{
     CopartitionGroup, StreamsTopic, StreamsTopology, Subtopology,
 };
-use protocol::metadata::control::NewTopic;
 use protocol::reader::DecodeError;
 
 use super::super::consumer::{Refusal, Topics, hash};

@@ -1,6 +1,6 @@
 //! What must hold at every step (`docs/replication.md` 5), and what clients see.
 
-use protocol::metadata::control::Lost;
+use metadata::control::Lost;
 
 use super::cluster::{Cluster, Role};
 use super::disk::Item;

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::metadata::control::{
-    AlterInSync, Command, Controller, InSyncChange, InSyncState, Lost, Refusal, Registration, Reply,
+use coordinator::rules::{Controller, Decision};
+use metadata::Image;
+use metadata::control::{
+    AlterInSync, Command, InSyncChange, InSyncState, Lost, Refusal, Registration, Reply,
 };
-use protocol::metadata::image::Partition;
-use protocol::metadata::record::{BrokerRecord, BrokerState, PartitionRecord, Record, Resource};
-use protocol::metadata::{Image, control};
+use metadata::image::Partition;
+use metadata::record::{BrokerRecord, BrokerState, PartitionRecord, Record, Resource};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 use runtime::Nanos;
 
@@ -197,7 +198,7 @@ impl Cluster {
 
     fn decide(&mut self, command: Command) -> Reply {
         let seed = self.dice.number();
-        let control::Decision { records, reply } = self.rules.step(command, &self.image, seed);
+        let Decision { records, reply } = self.rules.step(command, &self.image, seed);
         self.commit(records);
         reply
     }

@@ -1,7 +1,7 @@
 //! Pages of a long list of topics.
 
-use protocol::metadata::Record;
-use protocol::metadata::record::PartitionRecord;
+use metadata::Record;
+use metadata::record::PartitionRecord;
 use protocol::{LeaderEpoch, PartitionIndex};
 
 use super::*;

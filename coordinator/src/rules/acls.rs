@@ -1,0 +1,87 @@
+//! Rules about who may do what are added and removed (CreateAcls, DeleteAcls).
+
+use metadata::acl::{ANY, Acl, AclFilter, CLUSTER, ResourceType};
+use metadata::record::Record;
+use protocol::ErrorCode;
+
+use super::{Draft, Refusal};
+
+/// How many rules one request may add or remove, as in Kafka.
+pub const ACLS_PER_REQUEST: usize = 10_000;
+/// How many rules a cluster may have: every shard of every broker keeps them all.
+pub const ACLS_MAX: usize = 100_000;
+/// The longest text of a rule, in bytes.
+const TEXT_BYTES_MAX: usize = 4_096;
+/// What the rules that one request removes may take, in bytes: the reply names them all.
+const REMOVED_BYTES_MAX: usize = 2 << 20;
+
+impl Draft<'_> {
+    pub(super) fn create_acls(&mut self, acls: &[Acl]) -> Vec<Result<(), Refusal>> {
+        if acls.len() > ACLS_PER_REQUEST {
+            return vec![Err(too_many()); acls.len()];
+        }
+        acls.iter().map(|acl| self.create_acl(acl)).collect()
+    }
+
+    fn create_acl(&mut self, acl: &Acl) -> Result<(), Refusal> {
+        check(acl)?;
+        if self.image.acls().contains(acl) {
+            return Ok(());
+        }
+        if self.image.acls().len() >= ACLS_MAX {
+            let message = format!("A cluster has at most {ACLS_MAX} rules.");
+            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        }
+        self.decide(Record::AclAdded(acl.clone()));
+        Ok(())
+    }
+
+    /// What each filter removed. A rule that fits several of them is named by the first.
+    pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, Refusal>> {
+        let (mut count, mut bytes) = (0, 0);
+        let one = |filter: &AclFilter| {
+            let found: Vec<Acl> = self.image.acls().matching(filter).collect();
+            count += found.len();
+            bytes += found.iter().map(bytes_of).sum::<usize>();
+            if count > ACLS_PER_REQUEST || bytes > REMOVED_BYTES_MAX {
+                return Err(too_many());
+            }
+            found.iter().for_each(|acl| self.decide(Record::AclRemoved(acl.clone())));
+            Ok(found)
+        };
+        filters.iter().map(one).collect()
+    }
+}
+
+fn bytes_of(acl: &Acl) -> usize {
+    32 + acl.name.len() + acl.entry.principal.len() + acl.entry.host.len()
+}
+
+fn too_many() -> Refusal {
+    let message = "Unable to perform excessively large batch operation.";
+    Refusal::new(ErrorCode::PolicyViolation, message)
+}
+
+fn check(acl: &Acl) -> Result<(), Refusal> {
+    let refuse = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    let principal = &acl.entry.principal;
+    if acl.resource == ResourceType::Cluster && acl.name != CLUSTER {
+        return refuse("The only valid name for the CLUSTER resource is kafka-cluster");
+    }
+    if acl.name.is_empty() {
+        return refuse("Invalid empty resource name");
+    }
+    if !principal.contains(':') {
+        return refuse(&format!(
+            "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
+             principal name)"
+        ));
+    }
+    if acl.entry.host != ANY && acl.entry.host.is_empty() {
+        return refuse("A rule needs a host; '*' is any.");
+    }
+    if [&acl.name, principal, &acl.entry.host].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
+        return refuse("A name in a rule is too long.");
+    }
+    Ok(())
+}

@@ -1,0 +1,175 @@
+//! Brokers come, serve, leave and are forgotten; leaderships and in-sync sets follow.
+
+use std::collections::BTreeSet;
+
+use metadata::config::broker_key;
+use metadata::control::{Lost, Registration};
+use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
+use protocol::{BrokerId, ErrorCode, TopicPartition, formats};
+
+use super::seats::MIN_IN_SYNC;
+use super::{Draft, Refusal};
+
+impl Draft<'_> {
+    pub(super) fn register(&mut self, request: Registration) -> Result<i64, Refusal> {
+        let Registration { broker: mut record, lost } = request;
+        let broker = record.broker;
+        self.check_directory(&record)?;
+        self.fix_minimum();
+        // Another disk has nothing of what this broker was known to have (KIP-903).
+        let known = self.image.broker(broker).filter(|it| it.directory == record.directory);
+        let lost = if known.is_some() { lost } else { Lost::Everything };
+        record.served = known.map_or(0, |it| it.served);
+        let is_older_copy = record.epoch < record.served;
+        let epoch = self.image.version().plus(1).get();
+        // The only broker there is goes on leading what it led: nobody else can, and nobody saw what it did not have on disk.
+        let is_alone = self.image.brokers().all(|other| other.broker == broker);
+        let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
+        (record.epoch, record.state) = (epoch, state);
+        self.decide(Record::BrokerRegistered(record));
+        let misses = |id: &TopicPartition| match &lost {
+            Lost::Nothing => false,
+            Lost::Everything => true,
+            Lost::Logs(logs) => logs.contains(id),
+        };
+        for seat in self.seats(|partition| partition.replicas.contains(&broker)) {
+            self.reseat(seat, |partition| {
+                // What a copy from before lacks nobody has who holds a partition alone.
+                let outdated = is_older_copy && partition.replicas.len() > 1;
+                // Seeded bug 8 believes the last member whatever it lost.
+                let believed = protocol::mutation::on(8) && partition.in_sync == [broker];
+                if (misses(&seat.id) || outdated) && !believed {
+                    partition.in_sync.retain(|it| *it != broker);
+                    partition.eligible.retain(|it| *it != broker);
+                }
+            });
+        }
+        Ok(epoch)
+    }
+
+    /// One id is one broker with one directory. While the one that is known lives, another is refused, or the two
+    /// would throw each other's replicas out.
+    fn check_directory(&self, record: &BrokerRecord) -> Result<(), Refusal> {
+        let refuse = |message| Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, message));
+        let known = self.image.broker(record.broker);
+        if known
+            .is_some_and(|it| it.state != BrokerState::Fenced && it.directory != record.directory)
+        {
+            return refuse(format!(
+                "Another broker is registered with broker id {} and is still alive.",
+                record.broker
+            ));
+        }
+        let twin = self
+            .image
+            .brokers()
+            .find(|other| other.broker != record.broker && other.directory == record.directory);
+        match twin {
+            Some(twin) => refuse(format!(
+                "The log directory of broker {} is that of broker {}: one is a copy of the other.",
+                record.broker, twin.broker
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Has the cluster say what `min.insync.replicas` is where no topic does, so that every leader and the controller
+    /// take the same number whatever their configuration files say.
+    fn fix_minimum(&mut self) {
+        let resource = Resource::BrokerDefault;
+        if self.image.configs(&resource).is_some_and(|configs| configs.contains_key(MIN_IN_SYNC)) {
+            return;
+        }
+        let key = broker_key(MIN_IN_SYNC).expect("the table of broker configs has it");
+        let (value, _) = self.rules.layers(&self.image).broker_value(key);
+        let value = value.unwrap_or("1").trim().to_owned();
+        self.decide(Record::ConfigSet { resource, key: MIN_IN_SYNC.to_owned(), value });
+    }
+
+    /// Notes what a broker may do. A step that leads nowhere, or is for an older registration, is passed over: whoever
+    /// sent it did not know better.
+    pub(super) fn set_state(&mut self, broker: BrokerId, epoch: i64, state: BrokerState) {
+        let Some(known) = self.image.broker(broker).filter(|known| known.epoch == epoch) else {
+            return;
+        };
+        let possible = match (known.state, state) {
+            (BrokerState::Fenced, BrokerState::Serving)
+            | (BrokerState::Serving, BrokerState::Leaving)
+            | (BrokerState::Serving | BrokerState::Leaving, BrokerState::Fenced) => true,
+            (BrokerState::Fenced, BrokerState::Fenced | BrokerState::Leaving)
+            | (BrokerState::Serving | BrokerState::Leaving, BrokerState::Serving)
+            | (BrokerState::Leaving, BrokerState::Leaving) => false,
+        };
+        if possible {
+            let mut record = BrokerRecord { state, ..known.clone() };
+            // Who asks to serve has noted its registration on disk.
+            if state == BrokerState::Serving && self.image.formats() >= formats::REGISTRATIONS {
+                record.served = epoch;
+            }
+            self.decide(Record::BrokerRegistered(record));
+            for seat in self.seats(|partition| partition.replicas.contains(&broker)) {
+                self.reseat(seat, |_| {});
+            }
+        }
+    }
+
+    /// Takes replicas out of their sets that lost records, as long as another member has everything, and keeps their leaders
+    /// from taking them in for what they said before. The last one stays: what is left there is all there is.
+    pub(super) fn give_up(&mut self, broker: BrokerId, epoch: i64, logs: &[TopicPartition]) {
+        if self.image.broker(broker).is_none_or(|known| known.epoch != epoch) {
+            return;
+        }
+        let others = |partition: &super::Partition| {
+            partition.in_sync.iter().any(|it| *it != broker && self.serves(*it))
+        };
+        let logs: BTreeSet<&TopicPartition> = logs.iter().collect();
+        let seats =
+            self.seats(|partition| partition.replicas.contains(&broker) && others(partition));
+        for seat in seats.into_iter().filter(|seat| logs.contains(&seat.id)) {
+            self.reseat(seat, |partition| {
+                partition.in_sync.retain(|it| *it != broker);
+                partition.eligible.retain(|it| *it != broker);
+                // What the replica said of its disk must not count any more, whoever leads.
+                partition.leader_epoch =
+                    partition.leader_epoch.next().expect("leaders change less than 2^31 times");
+            });
+        }
+    }
+
+    pub(super) fn remove_broker(&mut self, broker: BrokerId) -> Result<(), Refusal> {
+        let Some(known) = self.image.broker(broker) else {
+            return Err(Refusal::new(
+                ErrorCode::BrokerIdNotRegistered,
+                format!("Broker ID {broker} is not currently registered"),
+            ));
+        };
+        if known.state != BrokerState::Fenced {
+            return Err(Refusal::new(
+                ErrorCode::InvalidRequest,
+                format!("Broker {broker} is alive: stop it first."),
+            ));
+        }
+        let last = self.seats(|partition| partition.in_sync.contains(&broker));
+        if let Some(first) = last.first() {
+            return Err(Refusal::new(
+                ErrorCode::InvalidRequest,
+                format!(
+                    "Broker {broker} is the last that has every committed record of {} partition(s), such as {}. \
+                     Let another replica lead them by an unclean election, or delete them.",
+                    last.len(),
+                    first.id
+                ),
+            ));
+        }
+        for seat in self.seats(|partition| partition.eligible.contains(&broker)) {
+            self.reseat(seat, |partition| partition.eligible.retain(|it| *it != broker));
+        }
+        let resource = Resource::Broker(broker);
+        let configs = self.image.configs(&resource).cloned().unwrap_or_default();
+        for key in configs.into_keys() {
+            self.decide(Record::ConfigCleared { resource: resource.clone(), key });
+        }
+        self.decide(Record::BrokerRemoved { broker });
+        Ok(())
+    }
+}

@@ -1,0 +1,272 @@
+//! Configs change: all of a resource's at once (AlterConfigs), or one by one (IncrementalAlterConfigs, KIP-339).
+
+use metadata::config::{
+    Change, ConfigKey, Kind, broker_key, canonical, check_broker_configs, check_broker_value,
+    check_group_configs, check_topic_configs, group_key, list_items, topic_key,
+};
+use metadata::control::{AlterConfigs, ConfigOperation, ConfigTarget, OperationKind};
+use metadata::image::{ConfigMap, Partition};
+use metadata::record::{Record, Resource};
+use metadata::topic_name;
+use protocol::{BrokerId, ErrorCode};
+
+use super::seats::{MIN_IN_SYNC, UNCLEAN};
+use super::{Draft, Mode, Refusal, counted};
+
+fn invalid_request(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, message)
+}
+
+fn invalid_config(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidConfig, message)
+}
+
+impl Draft<'_> {
+    pub(super) fn alter_configs(
+        &mut self,
+        resources: &[AlterConfigs],
+        mode: Mode,
+    ) -> Vec<Result<(), Refusal>> {
+        let named = counted(resources.iter().map(|alter| &alter.target));
+        let mut results = Vec::with_capacity(resources.len());
+        for alter in resources {
+            results.push(if named.get(&alter.target).is_some_and(|&times| times > 1) {
+                Err(invalid_request("Each resource must appear at most once."))
+            } else {
+                self.alter(alter)
+            });
+        }
+        if mode == Mode::Validate {
+            self.records.clear();
+        }
+        results
+    }
+
+    fn alter(&mut self, alter: &AlterConfigs) -> Result<(), Refusal> {
+        let resource = self.find_resource(&alter.target)?;
+        check_operations(&alter.operations)?;
+        let before = self.image.configs(&resource).cloned().unwrap_or_default();
+        let mut after = if alter.replace { ConfigMap::new() } else { before.clone() };
+        for operation in &alter.operations {
+            change(&mut after, operation, &resource)?;
+        }
+        self.check_outcome(&resource, &before, &after)?;
+        self.check_minimum(&resource, &before, &after)?;
+        for (key, value) in &mut after {
+            *value = canonical(key_of(&resource, key), value);
+        }
+        for key in before.keys().filter(|key| !after.contains_key(*key)) {
+            self.decide(Record::ConfigCleared { resource: resource.clone(), key: key.clone() });
+        }
+        for (key, value) in after.iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
+            self.decide(Record::ConfigSet {
+                resource: resource.clone(),
+                key: key.clone(),
+                value: value.clone(),
+            });
+        }
+        if before.get(UNCLEAN) != after.get(UNCLEAN) {
+            // Partitions without a leader may get one now.
+            for seat in self.seats(|it| it.leader.is_none()) {
+                self.reseat(seat, |_| {});
+            }
+        }
+        if before.get(MIN_IN_SYNC) != after.get(MIN_IN_SYNC) {
+            // Where the in-sync set is large enough now, records are committed without those that were eligible.
+            let open = |it: &Partition| !it.eligible.is_empty() || !it.target.is_empty();
+            for seat in self.seats(open) {
+                self.reseat(seat, |_| {});
+            }
+        }
+        Ok(())
+    }
+
+    /// Every leader and the controller must take the same `min.insync.replicas`, so there is one for all brokers.
+    fn check_minimum(
+        &self,
+        resource: &Resource,
+        before: &ConfigMap,
+        after: &ConfigMap,
+    ) -> Result<(), Refusal> {
+        match resource {
+            Resource::Broker(_) if after.contains_key(MIN_IN_SYNC) => Err(invalid_config(format!(
+                "Broker-level {MIN_IN_SYNC} cannot be altered while ELR is enabled."
+            ))),
+            Resource::BrokerDefault
+                if before.contains_key(MIN_IN_SYNC) && !after.contains_key(MIN_IN_SYNC) =>
+            {
+                Err(invalid_config(format!(
+                    "Cluster-level {MIN_IN_SYNC} cannot be removed while ELR is enabled."
+                )))
+            }
+            Resource::Broker(_)
+            | Resource::BrokerDefault
+            | Resource::Topic(_)
+            | Resource::Group(_)
+            | Resource::ClientMetrics(_) => Ok(()),
+        }
+    }
+
+    fn find_resource(&self, target: &ConfigTarget) -> Result<Resource, Refusal> {
+        match target {
+            ConfigTarget::Topic(name) if name.is_empty() => {
+                Err(invalid_request("Default topic resources are not allowed."))
+            }
+            ConfigTarget::Topic(name) => {
+                topic_name::check(name).map_err(|why| {
+                    Refusal::new(ErrorCode::InvalidTopicException, why.to_string())
+                })?;
+                let topic = self.image.topic_id(name).ok_or_else(|| {
+                    Refusal::new(
+                        ErrorCode::UnknownTopicOrPartition,
+                        format!("The topic '{name}' does not exist."),
+                    )
+                })?;
+                Ok(Resource::Topic(topic))
+            }
+            ConfigTarget::Broker(name) if name.is_empty() => Ok(Resource::BrokerDefault),
+            ConfigTarget::Broker(name) => {
+                let id = name.parse().ok().and_then(BrokerId::new).ok_or_else(|| {
+                    invalid_request(format!("Node id must be an integer, but it is: {name}"))
+                })?;
+                if self.image.broker(id).is_none() {
+                    return Err(Refusal::new(
+                        ErrorCode::BrokerIdNotRegistered,
+                        format!("No broker with id {id} found."),
+                    ));
+                }
+                Ok(Resource::Broker(id))
+            }
+            ConfigTarget::Group(name) if name.is_empty() => {
+                Err(invalid_request("Default group resources are not allowed."))
+            }
+            ConfigTarget::Group(name) => Ok(Resource::Group(name.clone())),
+            ConfigTarget::Other(kind, _) => Err(invalid_request(format!(
+                "Unsupported resource type {kind}: only topics (2), brokers (4) and groups (32) have configs here."
+            ))),
+        }
+    }
+
+    fn check_outcome(
+        &self,
+        resource: &Resource,
+        before: &ConfigMap,
+        after: &ConfigMap,
+    ) -> Result<(), Refusal> {
+        if let Resource::Topic(_) = resource {
+            // What an older release has taken, and this one does not know, hinders no other change.
+            let is_old = |name: &String| topic_key(name).is_none() && before.contains_key(name);
+            let known = after.iter().filter(|(name, _)| !is_old(name));
+            let known = known.map(|(name, value)| (name.clone(), value.clone())).collect();
+            return check_topic_configs(&known).map_err(|why| invalid_config(why.to_string()));
+        }
+        if let Resource::Group(_) = resource {
+            let layers = self.rules.layers(&self.image);
+            return check_group_configs(after, &layers)
+                .map_err(|why| invalid_config(why.to_string()));
+        }
+        let changed = after.iter().filter(|(key, value)| before.get(*key) != Some(*value));
+        let (mut fixed, mut single, mut prefixed) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, _) in changed.clone() {
+            match broker_key(key).map(|key| key.change) {
+                Some(Change::PerBroker) if *resource == Resource::BrokerDefault => {
+                    single.push(key.as_str());
+                }
+                Some(Change::Dynamic | Change::PerBroker) => {}
+                Some(Change::PerListener) => prefixed.push(key.as_str()),
+                Some(Change::Static) | None => fixed.push(key.as_str()),
+            }
+        }
+        if !fixed.is_empty() {
+            let names = fixed.join(", ");
+            return Err(invalid_request(format!(
+                "Cannot update these configs dynamically: [{names}]"
+            )));
+        }
+        if !prefixed.is_empty() {
+            let names = prefixed.join(", ");
+            return Err(invalid_request(format!(
+                "These security configs can be dynamically updated only per-listener using the listener prefix: [{names}]"
+            )));
+        }
+        if !single.is_empty() {
+            let names = single.join(", ");
+            return Err(invalid_request(format!(
+                "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
+            )));
+        }
+        for (key, value) in changed {
+            check_broker_value(key, value).map_err(|why| invalid_request(why.to_string()))?;
+        }
+        check_broker_configs(after).map_err(|why| invalid_request(why.to_string()))
+    }
+}
+
+/// What is known of a resource's config.
+fn key_of(resource: &Resource, name: &str) -> Option<&'static ConfigKey> {
+    match resource {
+        Resource::Topic(_) => topic_key(name),
+        Resource::Group(_) => group_key(name),
+        Resource::Broker(_) | Resource::BrokerDefault | Resource::ClientMetrics(_) => {
+            broker_key(name)
+        }
+    }
+}
+
+/// What can be said without looking at the values: no config twice, no null.
+fn check_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
+    let named = counted(operations.iter().map(|operation| operation.key.as_str()));
+    if named.values().any(|&times| times > 1) {
+        return Err(invalid_request("Error due to duplicate config keys"));
+    }
+    let nulls = operations
+        .iter()
+        .filter(|operation| operation.kind != OperationKind::Delete && operation.value.is_none());
+    let nulls: Vec<_> = nulls.map(|operation| operation.key.as_str()).collect();
+    if nulls.is_empty() {
+        Ok(())
+    } else {
+        Err(invalid_request(format!("Null value not supported for : {}", nulls.join(","))))
+    }
+}
+
+fn change(
+    configs: &mut ConfigMap,
+    operation: &ConfigOperation,
+    resource: &Resource,
+) -> Result<(), Refusal> {
+    let key = &operation.key;
+    let value = operation.value.as_deref().unwrap_or_default();
+    match operation.kind {
+        OperationKind::Set => {
+            configs.insert(key.clone(), value.to_owned());
+        }
+        OperationKind::Delete => {
+            configs.remove(key);
+        }
+        OperationKind::Append | OperationKind::Subtract => {
+            let known = key_of(resource, key);
+            if known.is_none_or(|known| known.kind != Kind::List) {
+                return Err(invalid_config(format!(
+                    "Can't {} to key {key} because its type is not LIST.",
+                    operation.kind.name()
+                )));
+            }
+            let held = configs.get(key).map(String::as_str);
+            let held = held.or_else(|| known.and_then(|known| known.default)).unwrap_or_default();
+            let mut items: Vec<&str> = list_items(held).collect();
+            if operation.kind == OperationKind::Append {
+                for item in list_items(value) {
+                    if !items.contains(&item) {
+                        items.push(item);
+                    }
+                }
+            } else {
+                items.retain(|item| list_items(value).all(|taken| taken != *item));
+            }
+            let joined = items.join(",");
+            configs.insert(key.clone(), joined);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! Features: what a cluster agrees on before its brokers use it, and how the levels change (UpdateFeatures, KIP-584).
+
+use std::collections::BTreeMap;
+
+use metadata::control::{FEATURES, FeatureUpdate, UpgradeType};
+use protocol::ErrorCode;
+use protocol::formats::FORMATS;
+
+use super::{Draft, Mode, Refusal};
+
+impl Draft<'_> {
+    /// Changes all levels, or none. A feature that is named twice gets the level that is named last.
+    pub(super) fn update_features(
+        &mut self,
+        updates: &[FeatureUpdate],
+        mode: Mode,
+    ) -> Result<(), Refusal> {
+        let by_name: BTreeMap<&str, &FeatureUpdate> =
+            updates.iter().map(|update| (update.name.as_str(), update)).collect();
+        for (name, update) in &by_name {
+            self.check_update(update).map_err(|reason| {
+                let message = format!(
+                    "The update failed for all features since the following feature had an error: \
+                     Invalid update version {} for feature {name}. {reason}",
+                    update.level
+                );
+                Refusal::new(ErrorCode::InvalidUpdateVersion, message)
+            })?;
+        }
+        if mode == Mode::Apply {
+            for (name, update) in by_name {
+                self.set_feature(name, update.level);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_update(&self, update: &FeatureUpdate) -> Result<(), String> {
+        let FeatureUpdate { name, level, kind } = update;
+        let now = self.level(name);
+        let controller = || format!("Local controller {}", self.rules.id);
+        if *kind == UpgradeType::Unknown {
+            return Err("The controller does not support the given upgrade type.".to_owned());
+        }
+        if *level < 0 {
+            return Err("A feature version cannot be less than 0.".to_owned());
+        }
+        let Some((_, levels)) = FEATURES.iter().find(|(known, _)| known == name) else {
+            return Err(if *level == 0 {
+                format!("Feature {name} not found.")
+            } else {
+                format!("{} does not support this feature.", controller())
+            });
+        };
+        if !levels.contains(level) {
+            let (first, last) = (levels.start(), levels.end());
+            return Err(format!("{} only supports versions {first}-{last}", controller()));
+        }
+        if name == FORMATS && *level < now {
+            return Err(
+                "There is no way back: members have written what an older release cannot read."
+                    .to_owned(),
+            );
+        }
+        if *level < now && *kind == UpgradeType::Upgrade {
+            return Err("Can't downgrade the version of this feature without setting the upgrade \
+                        type to either safe or unsafe downgrade."
+                .to_owned());
+        }
+        if *level > now && *kind != UpgradeType::Upgrade {
+            return Err("Can't downgrade to a newer version.".to_owned());
+        }
+        Ok(())
+    }
+}

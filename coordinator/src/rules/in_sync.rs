@@ -1,0 +1,117 @@
+//! A leader changes its partitions' in-sync sets (AlterPartition, KIP-497, KIP-841, KIP-903).
+//!
+//! The change is compared with what the leader knew and refused if anything has happened since. Who joins must serve,
+//! under the very registration that the leader heard from: a replica that was fenced meanwhile may have lost its log.
+
+use metadata::control::{AlterInSync, InSyncChange, InSyncState};
+use metadata::image::Partition;
+use metadata::record::BrokerState;
+use protocol::{BrokerId, ErrorCode};
+
+use super::{Draft, Refusal};
+
+impl Draft<'_> {
+    pub(super) fn alter_in_sync(
+        &mut self,
+        request: &AlterInSync,
+    ) -> Vec<Result<InSyncState, Refusal>> {
+        let current = self.image.broker(request.broker).map(|broker| broker.epoch);
+        if current != Some(request.broker_epoch) {
+            let refusal = Refusal::new(
+                ErrorCode::StaleBrokerEpoch,
+                format!("Broker {} is registered with another epoch.", request.broker),
+            );
+            return vec![Err(refusal); request.changes.len()];
+        }
+        request.changes.iter().map(|change| self.alter_one(request.broker, change)).collect()
+    }
+
+    fn alter_one(
+        &mut self,
+        leader: BrokerId,
+        change: &InSyncChange,
+    ) -> Result<InSyncState, Refusal> {
+        let id = change.partition;
+        let topic = self.image.topic(id.topic);
+        let found = topic.and_then(|topic| Some((topic, topic.partition(id.index)?)));
+        let Some((topic, partition)) = found else {
+            let message = "This server does not host this topic-partition.";
+            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
+        };
+        check_epochs(partition, leader, change)?;
+        self.check_members(partition, leader, change)?;
+        let seat = self.seat(id, topic);
+        self.reseat(seat, |record| {
+            let asked_for = change.in_sync.iter().map(|(broker, _)| *broker).collect();
+            let before = std::mem::replace(&mut record.in_sync, asked_for);
+            record.eligible.extend(before);
+        });
+        let now = self.image.partition(id.topic, id.index).expect("it was found above");
+        Ok(InSyncState {
+            leader: now.leader,
+            leader_epoch: now.leader_epoch,
+            in_sync: now.in_sync.to_vec(),
+            partition_epoch: now.partition_epoch,
+        })
+    }
+
+    fn check_members(
+        &self,
+        partition: &Partition,
+        leader: BrokerId,
+        change: &InSyncChange,
+    ) -> Result<(), Refusal> {
+        let members = &change.in_sync;
+        let twice = members
+            .iter()
+            .enumerate()
+            .any(|(place, (member, _))| members[..place].iter().any(|(other, _)| other == member));
+        let known = members.iter().all(|(member, _)| partition.replicas.contains(member));
+        if twice || !known || !members.iter().any(|(member, _)| *member == leader) {
+            return Err(Refusal::new(
+                ErrorCode::InvalidRequest,
+                "The in-sync set must have the leader and other replicas, each once.",
+            ));
+        }
+        for (member, epoch) in members {
+            let registered = self.image.broker(*member);
+            let current = registered.is_some_and(|it| *epoch == -1 || it.epoch == *epoch)
+                || protocol::mutation::on(7);
+            let state = self.state(*member);
+            // A leader that wants to leave may take in the one that will follow it.
+            let serves = state == BrokerState::Serving
+                || (state == BrokerState::Leaving && *member == leader);
+            if !current || !serves {
+                return Err(Refusal::new(
+                    ErrorCode::IneligibleReplica,
+                    format!("Broker {member} does not serve under the epoch {epoch}."),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the leader knew what it wants to change.
+fn check_epochs(
+    partition: &Partition,
+    leader: BrokerId,
+    change: &InSyncChange,
+) -> Result<(), Refusal> {
+    let refuse = |code, message: &str| Err(Refusal::new(code, message));
+    if change.leader_epoch > partition.leader_epoch
+        || change.partition_epoch > partition.partition_epoch
+    {
+        return refuse(ErrorCode::NotController, "The leader knows more than this controller.");
+    }
+    if change.leader_epoch < partition.leader_epoch {
+        return refuse(ErrorCode::FencedLeaderEpoch, "A newer leader epoch has begun.");
+    }
+    if partition.leader != Some(leader) {
+        return refuse(ErrorCode::InvalidRequest, "Only the leader may change the in-sync set.");
+    }
+    if change.partition_epoch < partition.partition_epoch {
+        return refuse(ErrorCode::InvalidUpdateVersion, "The partition has changed since.");
+    }
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! Which brokers hold a new partition: spread evenly over brokers and racks, or as the client says.
+
+use std::collections::BTreeMap;
+
+use metadata::image::Broker;
+use metadata::record::{BrokerState, PartitionRecord, Record, Resource};
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
+
+use super::{Draft, Refusal};
+
+impl Draft<'_> {
+    /// Brokers for `count` new partitions with `factor` replicas each: leaders and replicas are spread evenly, and the
+    /// replicas of a partition over as many racks as there are.
+    ///
+    /// The broker that leads the fewest partitions begins; each partition moves on by one, and each lap shifts the
+    /// followers by one more, so that the leaderships of a broker that fails do not all go to the same neighbour.
+    pub(super) fn spread(
+        &mut self,
+        count: usize,
+        factor: usize,
+    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+        let brokers = self.ring();
+        if factor > brokers.len() {
+            return Err(self.too_few(factor, brokers.len()));
+        }
+        let drawn = (self.seed.next() % brokers.len().max(1) as u64) as usize;
+        let turned = |place: usize| (drawn + place) % brokers.len();
+        let leaderships = self.leaderships();
+        let leads = |at: &usize| leaderships.get(&brokers[*at].0).copied().unwrap_or(0);
+        let start = (0..brokers.len()).map(turned).min_by_key(leads).unwrap_or(0);
+        let laps = (self.seed.next() % brokers.len().max(1) as u64) as usize;
+        let replicas = |place: usize| {
+            let leader = (start + place) % brokers.len();
+            choose(&brokers, leader, laps + place / brokers.len(), factor)
+        };
+        Ok((0..count).map(replicas).collect())
+    }
+
+    /// The brokers that may hold new replicas, with their racks, neighbours in different racks as far as that goes.
+    fn ring(&self) -> Vec<Placed> {
+        let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
+        let may_hold =
+            |it: &&Broker| it.state == BrokerState::Serving && !self.is_cordoned(it.broker);
+        for broker in self.image.brokers().filter(may_hold) {
+            racks.entry(broker.rack.as_deref()).or_default().push(broker.broker);
+        }
+        let most = racks.values().map(Vec::len).max().unwrap_or(0);
+        let rows = (0..most).flat_map(|row| {
+            racks.iter().filter_map(move |(rack, brokers)| Some((*brokers.get(row)?, *rack)))
+        });
+        rows.map(|(broker, rack)| (broker, rack.map(str::to_owned))).collect()
+    }
+
+    /// Whether an operator keeps new replicas away from a broker (KIP-1066).
+    fn is_cordoned(&self, broker: BrokerId) -> bool {
+        let own = self.image.configs(&Resource::Broker(broker));
+        own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
+    }
+
+    fn too_few(&self, factor: usize, serving: usize) -> Refusal {
+        let registered = self.image.brokers().count();
+        let those = if serving == registered {
+            format!("{serving} broker(s) are registered")
+        } else {
+            format!("{serving} of {registered} registered broker(s) serve and take replicas")
+        };
+        Refusal::new(
+            ErrorCode::InvalidReplicationFactor,
+            format!(
+                "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} \
+                 cannot be reached because only {those} or some brokers have \
+                 all their log directories cordoned."
+            ),
+        )
+    }
+
+    /// The brokers that a client names for one partition, if they can hold it.
+    pub(super) fn check_assignment(
+        &self,
+        brokers: &[i32],
+        factor: Option<usize>,
+    ) -> Result<Vec<BrokerId>, Refusal> {
+        let refuse =
+            |message: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+        if brokers.is_empty() {
+            return refuse(
+                "The manual partition assignment includes an empty replica list.".into(),
+            );
+        }
+        let mut replicas = Vec::with_capacity(brokers.len());
+        for &number in brokers {
+            let Some(broker) = BrokerId::new(number).filter(|&id| self.image.broker(id).is_some())
+            else {
+                return refuse(format!(
+                    "The manual partition assignment includes broker {number}, but no such broker is registered."
+                ));
+            };
+            if replicas.contains(&broker) {
+                return refuse(format!(
+                    "The manual partition assignment includes the broker {number} more than once."
+                ));
+            }
+            replicas.push(broker);
+        }
+        if !replicas.iter().any(|it| self.serves(*it)) {
+            return refuse(
+                "All brokers specified in the manual partition assignment are fenced or in controlled shutdown."
+                    .into(),
+            );
+        }
+        match factor {
+            Some(factor) if factor != replicas.len() => refuse(format!(
+                "The manual partition assignment includes a partition with {} replica(s), but this is not \
+                 consistent with previous partitions, which have {factor} replica(s).",
+                replicas.len()
+            )),
+            _ => Ok(replicas),
+        }
+    }
+
+    /// Places new partitions of a topic from index `first` on: every replica that serves is in sync, the first of them
+    /// leads.
+    pub(super) fn place(&mut self, topic: TopicId, first: usize, assignments: Vec<Vec<BrokerId>>) {
+        for (place, replicas) in assignments.into_iter().enumerate() {
+            let index = i32::try_from(first + place).ok().and_then(PartitionIndex::new);
+            let in_sync = replicas.iter().copied().filter(|broker| self.serves(*broker));
+            let in_sync: Vec<BrokerId> = in_sync.collect();
+            let leader = in_sync.first().copied();
+            if let Some(leader) = leader {
+                *self.leaderships().entry(leader).or_default() += 1;
+            }
+            self.decide(Record::Partition(PartitionRecord {
+                topic,
+                index: index.expect("a cluster has far fewer partitions than 2^31"),
+                replicas,
+                in_sync,
+                leader,
+                leader_epoch: LeaderEpoch::ZERO,
+                partition_epoch: 0,
+                eligible: Vec::new(),
+                target: Vec::new(),
+                adding: Vec::new(),
+            }));
+        }
+    }
+
+    /// How many partitions each broker leads; counted once for all topics of a request.
+    fn leaderships(&mut self) -> &mut BTreeMap<BrokerId, usize> {
+        let image = &self.image;
+        self.leaderships.get_or_insert_with(|| {
+            let mut counts = BTreeMap::new();
+            for partition in image.topics().flat_map(|topic| &topic.partitions) {
+                if let Some(leader) = partition.leader {
+                    *counts.entry(leader).or_default() += 1;
+                }
+            }
+            counts
+        })
+    }
+
+    /// Whether so many partitions may be added by this request and to this cluster.
+    pub(super) fn check_room(&self, count: usize, in_request: usize) -> Result<(), Refusal> {
+        if count.saturating_add(in_request) > super::PARTITIONS_PER_REQUEST {
+            return Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                "Excessively large number of partitions per request.",
+            ));
+        }
+        let (held, most) = (self.image.partition_count(), self.rules.partitions_max);
+        if held.saturating_add(count) > most {
+            return Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                format!(
+                    "The cluster has {held} partitions and may have {most}: {count} more are too many. \
+                     The limit is {} for each shard of a broker.",
+                    super::PARTITIONS_PER_SHARD
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// A broker and its rack.
+type Placed = (BrokerId, Option<String>);
+
+/// The replicas of one partition: the leader, then always the next on the ring whose rack has the fewest so far.
+fn choose(ring: &[Placed], leader: usize, shift: usize, factor: usize) -> Vec<BrokerId> {
+    let mut chosen: Vec<&Placed> = vec![&ring[leader]];
+    let others = ring.len() - 1;
+    while chosen.len() < factor {
+        let after =
+            (0..others).map(|nth| &ring[(leader + 1 + (shift + nth) % others) % ring.len()]);
+        let free = after.filter(|(broker, _)| chosen.iter().all(|(held, _)| held != broker));
+        let crowd = |(_, rack): &&Placed| chosen.iter().filter(|(_, held)| held == rack).count();
+        let next = free.min_by_key(crowd).expect("the factor is no larger than the ring");
+        chosen.push(next);
+    }
+    chosen.into_iter().map(|(broker, _)| *broker).collect()
+}

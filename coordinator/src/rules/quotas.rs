@@ -1,0 +1,107 @@
+//! Quotas of users, clients and addresses change (AlterClientQuotas, KIP-546).
+
+use std::collections::BTreeSet;
+
+use metadata::control::AlterQuotas;
+use metadata::quota::{Amount, Entity, Named, QuotaKey};
+use metadata::record::Record;
+use protocol::ErrorCode;
+
+use super::{Draft, Mode, Refusal};
+
+/// How many of them a cluster may have.
+pub const QUOTAS_MAX: usize = 100_000;
+/// The longest name of a user or a client with a quota, in bytes.
+const NAME_BYTES_MAX: usize = 4_096;
+
+impl Draft<'_> {
+    pub(super) fn alter_quotas(
+        &mut self,
+        entries: &[AlterQuotas],
+        mode: Mode,
+    ) -> Vec<Result<(), Refusal>> {
+        entries.iter().map(|entry| self.alter_quota(entry, mode)).collect()
+    }
+
+    /// Changes all that an entry names, or nothing.
+    fn alter_quota(&mut self, entry: &AlterQuotas, mode: Mode) -> Result<(), Refusal> {
+        let entity = entity(&entry.entity)?;
+        let mut changes = Vec::with_capacity(entry.changes.len());
+        for (name, value) in &entry.changes {
+            changes.push((key(&entity, name, *value)?, *value));
+        }
+        if self.image.quotas().len() >= QUOTAS_MAX && self.image.quotas().of(&entity).is_none() {
+            let message = format!("A cluster has quotas for at most {QUOTAS_MAX} names.");
+            return Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        }
+        if mode == Mode::Apply {
+            for (key, value) in changes {
+                if self.image.quotas().get(&entity, key) != value {
+                    self.decide(Record::QuotaChanged { entity: entity.clone(), key, value });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn refuse<T>(message: String) -> Result<T, Refusal> {
+    Err(Refusal::new(ErrorCode::InvalidRequest, message))
+}
+
+/// Whom the names of a request mean, in Kafka's words if they mean nobody.
+fn entity(names: &[(String, Option<String>)]) -> Result<Entity, Refusal> {
+    let mut entity = Entity::default();
+    let mut seen = BTreeSet::new();
+    for (kind, name) in names {
+        if !seen.insert(kind) {
+            return refuse(format!(
+                "Invalid client quota entity, duplicate entity entry for {kind}"
+            ));
+        }
+        let Some(place) = entity.place(kind) else {
+            return refuse(format!("Unhandled client quota entity type: {kind}"));
+        };
+        *place = Some(match name {
+            Some(name) if name.is_empty() => return refuse(format!("Empty {kind} not supported")),
+            Some(name) if name.len() > NAME_BYTES_MAX => {
+                return refuse(format!("The name of this {kind} is too long."));
+            }
+            Some(name) => Named::Exactly(name.clone()),
+            None => Named::Default,
+        });
+    }
+    match &entity {
+        Entity { user: None, client_id: None, ip: None } => {
+            refuse("Invalid empty client quota entity".to_owned())
+        }
+        Entity { ip: Some(_), user, client_id } if user.is_some() || client_id.is_some() => refuse(
+            "Invalid quota entity combination, IP entity should not be combined with User or ClientId"
+                .to_owned(),
+        ),
+        Entity { ip: Some(Named::Exactly(ip)), .. }
+            if ip.parse::<std::net::IpAddr>().is_err() =>
+        {
+            refuse(format!("{ip} is not a valid IP or resolvable host."))
+        }
+        _ => Ok(entity),
+    }
+}
+
+/// The quota of this name, if it can have the value.
+fn key(entity: &Entity, name: &str, value: Option<Amount>) -> Result<QuotaKey, Refusal> {
+    let key = QuotaKey::named(name).filter(|key| key.is_for_addresses() == entity.ip.is_some());
+    let Some(key) = key else { return refuse(format!("Invalid configuration key {name}")) };
+    let Some(value) = value.map(Amount::get) else { return Ok(key) };
+    if value.is_nan() || value <= 0.0 {
+        return refuse(format!("Quota {name} must be greater than 0"));
+    }
+    let Some((most, kind)) = key.whole_up_to() else { return Ok(key) };
+    if value > most {
+        return refuse(format!("Proposed value for {name} is too large for {kind}."));
+    }
+    if value.fract() > 1e-6 {
+        return refuse(format!("{name} cannot be a fractional value."));
+    }
+    Ok(key)
+}

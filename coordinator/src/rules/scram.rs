@@ -1,0 +1,85 @@
+//! Credentials of users change (AlterUserScramCredentials, KIP-554).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use metadata::control::AlterScram;
+use metadata::record::Record;
+use metadata::scram::{ScramCredential, ScramMechanism};
+use protocol::ErrorCode;
+
+use super::{Draft, Refusal};
+
+/// The fewest iterations that a credential may have, and the most.
+pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
+
+fn refuse<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
+    Err(Refusal::new(code, message))
+}
+
+impl Draft<'_> {
+    /// One result for each user that is named, by name. If one change of a user is refused, none is made.
+    pub(super) fn alter_scram(&mut self, alter: &AlterScram) -> Vec<(String, Result<(), Refusal>)> {
+        let mut results: BTreeMap<String, Result<(), Refusal>> = BTreeMap::new();
+        let mut named = BTreeSet::new();
+        let deletions = alter.deletions.iter().map(|(user, code)| (user, *code, None));
+        let upsertions = alter.upsertions.iter();
+        let upsertions = upsertions.map(|(user, code, credential)| (user, *code, Some(credential)));
+        let changes: Vec<_> = deletions.chain(upsertions).collect();
+        for (user, code, credential) in &changes {
+            let checked = if named.insert((*user, *code)) {
+                self.check_scram(user, *code, *credential)
+            } else {
+                refuse(
+                    ErrorCode::DuplicateResource,
+                    "A user credential cannot be altered twice in the same request",
+                )
+            };
+            let result = results.entry((*user).clone()).or_insert(Ok(()));
+            if result.is_ok() {
+                *result = checked;
+            }
+        }
+        for (user, code, credential) in changes {
+            let Some(mechanism) = ScramMechanism::new(code) else { continue };
+            if results.get(user).is_none_or(Result::is_err) {
+                continue;
+            }
+            if self.image.decoy_key().is_none() {
+                self.decide(Record::DecoyKey { key: alter.decoy_key.clone() });
+            }
+            let user = user.clone();
+            self.decide(match credential.cloned() {
+                Some(credential) => Record::ScramSet { user, mechanism, credential },
+                None => Record::ScramRemoved { user, mechanism },
+            });
+        }
+        results.into_iter().collect()
+    }
+
+    fn check_scram(
+        &self,
+        user: &str,
+        code: i8,
+        credential: Option<&ScramCredential>,
+    ) -> Result<(), Refusal> {
+        let Some(mechanism) = ScramMechanism::new(code) else {
+            return refuse(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");
+        };
+        match credential {
+            None if self.image.scram(user, mechanism).is_none() => refuse(
+                ErrorCode::ResourceNotFound,
+                "Attempt to delete a user credential that does not exist",
+            ),
+            Some(_) if user.is_empty() => {
+                refuse(ErrorCode::UnacceptableCredential, "Username must not be empty")
+            }
+            Some(it) if it.iterations < *SCRAM_ITERATIONS.start() => {
+                refuse(ErrorCode::UnacceptableCredential, "Too few iterations")
+            }
+            Some(it) if it.iterations > *SCRAM_ITERATIONS.end() => {
+                refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
+            }
+            None | Some(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,591 @@
+//! Brokers come, fail, leave and are replaced; every table says who leads then, and who is in sync.
+
+use metadata::config::topic_key;
+use protocol::{LeaderEpoch, PartitionIndex};
+
+use super::*;
+
+impl Cluster {
+    pub(super) fn register(&mut self, record: BrokerRecord, lost: Lost) -> Result<i64, Refusal> {
+        match self.run(Command::RegisterBroker(Registration { broker: record, lost })) {
+            Reply::Registered(result) => result,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Registers as it was and serves.
+    pub(super) fn join(&mut self, id: i32) {
+        self.register(registration(id), Lost::Nothing).unwrap();
+        self.set(id, BrokerState::Serving);
+    }
+
+    pub(super) fn set(&mut self, id: i32, state: BrokerState) {
+        let epoch = self.image.broker(broker(id)).map_or(0, |it| it.epoch);
+        let request = Command::SetBrokerState { broker: broker(id), epoch, state };
+        assert_eq!(self.run(request), Reply::Noted);
+    }
+
+    pub(super) fn first(&self) -> (TopicPartition, &Partition) {
+        let topic = self.image.topics().next().expect("a topic");
+        let index = PartitionIndex::ZERO;
+        (TopicPartition { topic: topic.id, index }, &topic.partitions[0])
+    }
+
+    /// A topic of one partition that is held by `replicas`.
+    fn with(brokers: i32, replicas: &[i32], min: &str) -> Self {
+        let mut cluster = Self::of(brokers);
+        let mut topic = by_hand("t", &[(0, replicas)]);
+        topic.configs = vec![("min.insync.replicas".into(), Some(min.into()))];
+        cluster.create(topic).unwrap();
+        cluster
+    }
+
+    /// The leader's request for its set, as it knows the partition now.
+    pub(super) fn request(&self, members: &[i32]) -> AlterInSync {
+        let (id, partition) = self.first();
+        let leader = partition.leader.unwrap_or(broker(1));
+        let epoch = |id: BrokerId| self.image.broker(id).map_or(-1, |it| it.epoch);
+        let change = InSyncChange {
+            partition: id,
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            in_sync: members.iter().map(|id| (broker(*id), epoch(broker(*id)))).collect(),
+        };
+        AlterInSync { broker: leader, broker_epoch: epoch(leader), changes: vec![change] }
+    }
+
+    pub(super) fn alter_sets(&mut self, request: AlterInSync) -> Result<InSyncState, Refusal> {
+        match self.run(Command::AlterInSync(request)) {
+            Reply::InSync(mut results) => results.remove(0),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), Refusal> {
+        let target = target.map(|ids| ids.iter().copied().map(broker).collect());
+        let request = Reassignment { partition: self.first().0, target };
+        match self.run(Command::Reassign(vec![request])) {
+            Reply::Reassigned(mut results) => results.remove(0),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn elect(&mut self, kind: Election) -> Result<(), Refusal> {
+        let partitions = Some(vec![self.first().0]);
+        match self.run(Command::Elect { partitions, kind }) {
+            Reply::Elected(mut results) => results.remove(0).1,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// `leader@epoch [in sync] (eligible)`.
+    fn told(&self) -> String {
+        let (_, partition) = self.first();
+        let list =
+            |ids: &[BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+        let leader = partition.leader.map_or("-".to_owned(), |id| id.to_string());
+        let (epoch, in_sync) = (partition.leader_epoch, list(&partition.in_sync));
+        format!("{leader}@{epoch} [{in_sync}] ({})", list(&partition.eligible))
+    }
+}
+
+#[test]
+fn a_broker_that_fails_hands_over_and_comes_back_as_a_follower() {
+    use BrokerState::{Fenced, Leaving, Serving};
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
+    let steps: [(i32, BrokerState, &str); 13] = [
+        (1, Fenced, "2@1 [2 3] ()"),
+        (1, Serving, "2@1 [2 3] ()"),
+        // Below the minimum: who leaves now misses nothing that is committed.
+        (2, Fenced, "3@2 [3] (2)"),
+        (3, Fenced, "-@3 [3] (2)"),
+        // Broker 1 lives and is neither in sync nor eligible.
+        (1, Fenced, "-@3 [3] (2)"),
+        (1, Serving, "-@3 [3] (2)"),
+        (2, Serving, "2@4 [2] (3)"),
+        (3, Serving, "2@4 [2] (3)"),
+        // Nobody can take over: it goes on until it is gone.
+        (3, Leaving, "2@4 [2] (3)"),
+        (2, Leaving, "2@4 [2] (3)"),
+        (2, Fenced, "-@5 [2] (3)"),
+        (3, Fenced, "-@5 [2] (3)"),
+        (3, Serving, "3@6 [3] (2)"),
+    ];
+    assert_eq!(cluster.told(), "1@0 [1 2 3] ()");
+    for (step, (id, state, expected)) in steps.into_iter().enumerate() {
+        cluster.set(id, state);
+        assert_eq!(cluster.told(), expected, "step {step}: {id} {state:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_lost_records_counts_no_more_unless_it_is_the_last() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "2");
+    let report = |cluster: &mut Cluster, id, epoch: i64| {
+        let epoch = cluster.image.broker(broker(id)).unwrap().epoch + epoch;
+        let logs = vec![cluster.first().0];
+        let reply = cluster.run(Command::ReportLoss { broker: broker(id), epoch, logs });
+        assert_eq!(reply, Reply::Noted);
+        cluster.told()
+    };
+    assert_eq!(report(&mut cluster, 1, -1), "1@0 [1 2 3] ()", "an older process is not meant");
+    assert_eq!(report(&mut cluster, 1, 0), "2@1 [2 3] ()");
+    // What a follower said of its disk is void, so a new epoch begins although the leader stays.
+    assert_eq!(report(&mut cluster, 1, 0), "2@2 [2 3] ()", "it could have joined");
+    assert_eq!(report(&mut cluster, 3, 0), "2@3 [2] ()");
+    assert_eq!(report(&mut cluster, 2, 0), "2@3 [2] ()", "nobody else has what is left");
+}
+
+#[test]
+fn who_wants_to_stop_hands_over_first() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
+    cluster.set(1, BrokerState::Leaving);
+    assert_eq!(cluster.told(), "2@1 [2 3] ()");
+    cluster.set(2, BrokerState::Leaving);
+    cluster.set(3, BrokerState::Leaving);
+    assert_eq!(cluster.told(), "3@2 [3] ()", "the last one leads until it is gone");
+    // A follower returns, catches up and takes over at once.
+    cluster.set(1, BrokerState::Fenced);
+    cluster.join(1);
+    assert_eq!(cluster.told(), "3@2 [3] ()");
+    let state = cluster.alter_sets(cluster.request(&[3, 1])).unwrap();
+    assert_eq!(state.leader, Some(broker(1)));
+    assert_eq!(cluster.told(), "1@3 [1] ()");
+}
+
+#[test]
+fn a_registration_is_fenced_and_ends_the_one_before() {
+    let mut cluster = Cluster::with(2, &[1, 2], "1");
+    let before = cluster.image.broker(broker(1)).unwrap().epoch;
+    let epoch = cluster.register(registration(1), Lost::Nothing).unwrap();
+    assert!(epoch > before);
+    let known = cluster.image.broker(broker(1)).unwrap();
+    assert_eq!((known.epoch, known.state), (epoch, BrokerState::Fenced));
+    assert_eq!(cluster.told(), "2@1 [2] ()");
+
+    let version = cluster.image.version();
+    let stale =
+        Command::SetBrokerState { broker: broker(1), epoch: before, state: BrokerState::Serving };
+    assert_eq!(cluster.run(stale), Reply::Noted);
+    assert_eq!(cluster.image.version(), version, "the old process is gone");
+}
+
+#[test]
+fn another_disk_or_a_lost_log_leaves_every_set() {
+    let other = |id: i32| BrokerRecord { directory: [99; 16], ..registration(id) };
+    // Who registers anew and what it lost │ what follows, where broker 1 is the last member │ where it is one of two
+    let here = |cluster: &Cluster| Lost::Logs(vec![cluster.first().0]);
+    type Case = (fn(&Cluster) -> Lost, bool, &'static str);
+    let elsewhere = |_: &Cluster| {
+        Lost::Logs(vec![TopicPartition {
+            topic: TopicId::new([5; 16]),
+            index: PartitionIndex::ZERO,
+        }])
+    };
+    let cases: [Case; 5] = [
+        (|_| Lost::Nothing, false, "-@2 [1] ()"),
+        (elsewhere, false, "-@2 [1] ()"),
+        (here, false, "-@2 [] ()"),
+        (|_| Lost::Everything, false, "-@2 [] ()"),
+        (|_| Lost::Nothing, true, "-@2 [] ()"),
+    ];
+    for (lost, new_disk, expected) in cases {
+        let mut cluster = Cluster::with(2, &[1, 2], "1");
+        cluster.set(2, BrokerState::Fenced);
+        cluster.set(1, BrokerState::Fenced);
+        assert_eq!(cluster.told(), "-@1 [1] ()");
+        let record = if new_disk { other(1) } else { registration(1) };
+        let lost = lost(&cluster);
+        cluster.register(record, lost.clone()).unwrap();
+        let told = cluster.told();
+        assert_eq!(
+            told.split_once(' ').unwrap().1,
+            expected.split_once(' ').unwrap().1,
+            "{lost:?}"
+        );
+        cluster.set(1, BrokerState::Serving);
+        cluster.set(2, BrokerState::Serving);
+        let led = cluster.first().1.leader;
+        assert_eq!(led.is_some(), expected.contains("[1]"), "{lost:?}: {}", cluster.told());
+    }
+}
+
+/// A directory remembers its last registration, so a copy from before the broker's last start is known by the older one.
+#[test]
+fn a_copy_from_before_the_last_start_leaves_every_set_that_others_could_fill() {
+    // The level of formats │ how many registrations ago the copy was made │ replicas │ what follows
+    let cases: [(i16, usize, &[i32], &str); 6] = [
+        (2, 0, &[1, 2], "1 [1]"),
+        (2, 1, &[1, 2], "- []"),
+        (2, 2, &[1, 2], "- []"),
+        // Nobody has what the copy lacks.
+        (2, 2, &[1], "1 [1]"),
+        // Nothing is remembered, and nothing is held against anybody.
+        (1, 1, &[1, 2], "1 [1]"),
+        (1, 2, &[1, 2], "1 [1]"),
+    ];
+    for (level, age, replicas, expected) in cases {
+        let mut cluster = Cluster::with(2, replicas, "1");
+        cluster.run(Command::SetFeature(FORMATS.into(), level));
+        let mut epochs = vec![0];
+        for _ in 0..3 {
+            let told = epochs.last().copied().unwrap();
+            let known = BrokerRecord { epoch: told, ..registration(1) };
+            epochs.push(cluster.register(known, Lost::Nothing).unwrap());
+            cluster.set(1, BrokerState::Serving);
+            if replicas.len() > 1 {
+                cluster.alter_sets(cluster.request(&[1, 2])).unwrap();
+            }
+        }
+        cluster.set(2, BrokerState::Fenced);
+        cluster.set(1, BrokerState::Fenced);
+        let remembered = if level == 1 { 0 } else { epochs[epochs.len() - 1 - age] };
+        let copy = BrokerRecord { epoch: remembered, ..registration(1) };
+        cluster.register(copy, Lost::Nothing).unwrap();
+        cluster.set(1, BrokerState::Serving);
+        let partition = cluster.first().1;
+        let leader = partition.leader.map_or("-".to_owned(), |id| id.to_string());
+        let told = format!(
+            "{leader} {:?}",
+            partition.in_sync.iter().map(|it| it.get()).collect::<Vec<_>>()
+        );
+        assert_eq!(told, expected, "{level} {age} {replicas:?}");
+        let image = Image::restore(cluster.image.version(), &cluster.image.snapshot()).unwrap();
+        assert_eq!(image, cluster.image);
+        let needed = cluster.image.snapshot().iter().map(Record::formats).max();
+        assert_eq!(needed, Some(level), "no record belongs to a later level");
+    }
+}
+
+#[test]
+fn one_id_is_one_disk_while_it_lives() {
+    let mut cluster = Cluster::with(2, &[1, 2], "1");
+    let stranger = || BrokerRecord { directory: [99; 16], ..registration(1) };
+    let (code, message) = refused(cluster.register(stranger(), Lost::Everything));
+    assert_eq!(code, ErrorCode::DuplicateBrokerRegistration);
+    assert!(message.contains("still alive"), "{message}");
+    assert_eq!(cluster.told(), "1@0 [1 2] ()", "nothing has changed");
+    cluster.set(1, BrokerState::Fenced);
+    cluster.register(stranger(), Lost::Everything).unwrap();
+
+    let copy = BrokerRecord { directory: [99; 16], ..registration(3) };
+    let (code, message) = refused(cluster.register(copy, Lost::Nothing));
+    assert_eq!(code, ErrorCode::DuplicateBrokerRegistration);
+    assert!(message.contains("is that of broker 1"), "{message}");
+}
+
+#[test]
+fn a_leader_changes_its_set_only_as_it_is() {
+    use ErrorCode as E;
+    let mut cluster = Cluster::with(4, &[1, 2, 3], "2");
+    let shrunk = cluster.alter_sets(cluster.request(&[1])).unwrap();
+    assert_eq!((shrunk.in_sync, shrunk.partition_epoch), (vec![broker(1)], 1));
+    assert_eq!(cluster.told(), "1@0 [1] (2 3)");
+    cluster.alter_sets(cluster.request(&[1, 2])).unwrap();
+    assert_eq!(cluster.told(), "1@0 [1 2] ()");
+
+    cluster.set(3, BrokerState::Fenced);
+    let stale = cluster.image.broker(broker(2)).unwrap().epoch;
+    cluster.join(2);
+    assert_eq!(cluster.told(), "1@0 [1] (2)");
+    type Change = fn(&mut AlterInSync);
+    let cases: [(&[i32], Change, ErrorCode); 12] = [
+        (&[1, 2], |it| it.broker_epoch -= 1, E::StaleBrokerEpoch),
+        (&[1, 2], |it| it.broker = broker(4), E::StaleBrokerEpoch),
+        (&[1, 2], |it| it.changes[0].partition.topic = TopicId::ZERO, E::UnknownTopicOrPartition),
+        (&[1, 2], |it| it.changes[0].partition_epoch -= 1, E::InvalidUpdateVersion),
+        (&[1, 2], |it| it.changes[0].partition_epoch += 1, E::NotController),
+        (&[1, 2], |it| it.changes[0].leader_epoch = LeaderEpoch::new(9).unwrap(), E::NotController),
+        (&[2], |_| {}, E::InvalidRequest),
+        (&[], |_| {}, E::InvalidRequest),
+        (&[1, 2, 2], |_| {}, E::InvalidRequest),
+        (&[1, 4], |_| {}, E::InvalidRequest),
+        (&[1, 3], |_| {}, E::IneligibleReplica),
+        (&[1, 2], |it| it.changes[0].in_sync[1].1 -= 1, E::IneligibleReplica),
+    ];
+    let version = cluster.image.version();
+    for (members, change, code) in cases {
+        let mut request = cluster.request(members);
+        change(&mut request);
+        assert_eq!(refused(cluster.alter_sets(request.clone())).0, code, "{request:?}");
+    }
+    let mut request = cluster.request(&[1, 2]);
+    request.changes[0].in_sync[1].1 = stale;
+    assert_eq!(
+        refused(cluster.alter_sets(request)).0,
+        E::IneligibleReplica,
+        "it started again since"
+    );
+    assert_eq!(cluster.image.version(), version);
+
+    let mut request = cluster.request(&[1, 2]);
+    request.changes[0].in_sync[1].1 = -1;
+    cluster.alter_sets(request).unwrap();
+    assert_eq!(cluster.told(), "1@0 [1 2] ()");
+    // The leader of before is told that its time is over.
+    let late = cluster.request(&[1]);
+    cluster.set(1, BrokerState::Fenced);
+    cluster.set(1, BrokerState::Serving);
+    assert_eq!(refused(cluster.alter_sets(late)).0, E::FencedLeaderEpoch);
+}
+
+#[test]
+fn leaders_are_elected_by_preference_or_by_hand() {
+    use ErrorCode as E;
+    let mut cluster = Cluster::with(3, &[1, 2], "1");
+    assert_eq!(refused(cluster.elect(Election::Preferred)).0, E::ElectionNotNeeded);
+    cluster.set(1, BrokerState::Fenced);
+    assert_eq!(refused(cluster.elect(Election::Preferred)).0, E::PreferredLeaderNotAvailable);
+    cluster.set(1, BrokerState::Serving);
+    assert_eq!(refused(cluster.elect(Election::Preferred)).0, E::PreferredLeaderNotAvailable);
+    cluster.alter_sets(cluster.request(&[2, 1])).unwrap();
+    let all = Command::Elect { partitions: None, kind: Election::Preferred };
+    assert_eq!(cluster.run(all.clone()), Reply::Elected(vec![(cluster.first().0, Ok(()))]));
+    assert_eq!(cluster.told(), "1@2 [2 1] ()");
+    assert_eq!(cluster.run(all), Reply::Elected(vec![]));
+
+    assert_eq!(refused(cluster.elect(Election::Unclean)).0, E::ElectionNotNeeded);
+    cluster.set(2, BrokerState::Fenced);
+    cluster.set(1, BrokerState::Fenced);
+    assert_eq!(refused(cluster.elect(Election::Unclean)).0, E::EligibleLeadersNotAvailable);
+    cluster.set(2, BrokerState::Serving);
+    assert_eq!(cluster.told(), "-@3 [1] ()", "never by itself");
+    cluster.elect(Election::Unclean).unwrap();
+    assert_eq!(cluster.told(), "2@4 [2] ()");
+    cluster.set(1, BrokerState::Serving);
+    assert_eq!(cluster.told(), "2@4 [2] ()", "what it had is no longer what was committed");
+}
+
+#[test]
+fn a_topic_may_prefer_a_leader_that_has_lost_records_to_none() {
+    use OperationKind::{Delete, Set};
+    let unclean = "unclean.leader.election.enable";
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "1");
+    cluster.alter_sets(cluster.request(&[1])).unwrap();
+    cluster.set(1, BrokerState::Fenced);
+    assert_eq!(cluster.told(), "-@1 [1] ()");
+    // A partition without a leader gets one as soon as that is allowed: for a topic, or for all.
+    cluster.alter(topic("t"), &[(Set, unclean, Some("true"))]).unwrap();
+    assert_eq!(cluster.told(), "2@2 [2] ()");
+    cluster.set(1, BrokerState::Serving);
+    assert_eq!(cluster.told(), "2@2 [2] ()", "what it had is no longer what was committed");
+    cluster.set(2, BrokerState::Fenced);
+    assert_eq!(cluster.told(), "1@3 [1] ()", "by itself");
+
+    cluster.alter(topic("t"), &[(Delete, unclean, None)]).unwrap();
+    cluster.set(1, BrokerState::Fenced);
+    assert_eq!(cluster.told(), "-@4 [1] ()");
+    let all = ConfigTarget::Broker(String::new());
+    cluster.alter(all, &[(Set, unclean, Some("true"))]).unwrap();
+    assert_eq!(cluster.told(), "3@5 [3] ()");
+}
+
+#[test]
+fn a_partition_moves_once_its_new_replicas_are_in_sync() {
+    use ErrorCode as E;
+    let mut cluster = Cluster::with(5, &[1, 2], "2");
+    assert_eq!(refused(cluster.reassign(None)).0, E::NoReassignmentInProgress);
+    for target in [&[][..], &[9], &[3, 3]] {
+        assert_eq!(refused(cluster.reassign(Some(target))).0, E::InvalidReplicaAssignment);
+    }
+    let lists = |cluster: &Cluster| {
+        let (_, it) = cluster.first();
+        let numbers = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect::<Vec<_>>();
+        (numbers(&it.replicas), numbers(&it.target), numbers(&it.adding))
+    };
+    // A request of which nobody knows what became is repeated.
+    for _ in 0..2 {
+        cluster.reassign(Some(&[3, 4, 2])).unwrap();
+        assert_eq!(lists(&cluster), (vec![1, 2, 3, 4], vec![3, 4, 2], vec![3, 4]));
+    }
+    assert_eq!(cluster.first().1.in_sync_min(3), 2, "new replicas do not count yet");
+    cluster.alter_sets(cluster.request(&[1, 2, 3])).unwrap();
+    // Another target: those that it does not name go at once.
+    cluster.reassign(Some(&[4, 5])).unwrap();
+    assert_eq!(lists(&cluster), (vec![1, 2, 4, 5], vec![4, 5], vec![4, 5]));
+    assert_eq!(cluster.told(), "1@1 [1 2] ()");
+    cluster.reassign(None).unwrap();
+    assert_eq!(lists(&cluster), (vec![1, 2], vec![], vec![]));
+
+    cluster.reassign(Some(&[4, 5])).unwrap();
+    cluster.alter_sets(cluster.request(&[1, 2, 4])).unwrap();
+    assert_eq!(cluster.first().1.leader, Some(broker(1)));
+    let state = cluster.alter_sets(cluster.request(&[1, 2, 4, 5])).unwrap();
+    assert_eq!(state.in_sync, [broker(4), broker(5)]);
+    assert_eq!(lists(&cluster), (vec![4, 5], vec![], vec![]));
+    assert_eq!(cluster.first().1.leader, Some(broker(4)));
+
+    // Only new replicas are in sync: giving up would leave nobody with the records.
+    cluster.reassign(Some(&[1, 2])).unwrap();
+    cluster.alter_sets(cluster.request(&[4, 5, 1])).unwrap();
+    cluster.set(4, BrokerState::Fenced);
+    cluster.set(5, BrokerState::Fenced);
+    assert_eq!(refused(cluster.reassign(None)).0, E::InvalidReplicaAssignment);
+
+    // An order of its own, without a move.
+    let mut cluster = Cluster::with(2, &[1, 2], "1");
+    cluster.reassign(Some(&[2, 1])).unwrap();
+    assert_eq!(
+        (lists(&cluster), cluster.told()),
+        ((vec![2, 1], vec![], vec![]), "1@0 [1 2] ()".into())
+    );
+}
+
+#[test]
+fn a_broker_is_forgotten_when_nothing_hangs_on_it() {
+    let mut cluster = Cluster::with(3, &[1, 2], "2");
+    let remove = |cluster: &mut Cluster, id| match cluster.run(Command::RemoveBroker(broker(id))) {
+        Reply::Removed(result) => result,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(refused(remove(&mut cluster, 9)).0, ErrorCode::BrokerIdNotRegistered);
+    assert!(refused(remove(&mut cluster, 3)).1.contains("stop it first"));
+    cluster
+        .alter(
+            ConfigTarget::Broker("2".into()),
+            &[(OperationKind::Set, "log.retention.ms", Some("2"))],
+        )
+        .unwrap();
+    cluster.set(2, BrokerState::Fenced);
+    assert_eq!(cluster.told(), "1@0 [1] (2)");
+    remove(&mut cluster, 2).unwrap();
+    assert_eq!(cluster.told(), "1@0 [1] ()");
+    assert!(cluster.image.broker(broker(2)).is_none());
+    assert_eq!(cluster.image.configs(&Resource::Broker(broker(2))), None);
+    cluster.set(1, BrokerState::Fenced);
+    let (code, message) = refused(remove(&mut cluster, 1));
+    assert_eq!(code, ErrorCode::InvalidRequest);
+    assert!(
+        message.contains("last that has every committed record of 1 partition(s)"),
+        "{message}"
+    );
+    // It comes back as somebody new.
+    cluster.join(2);
+    assert_eq!(cluster.told(), "-@1 [1] ()");
+}
+
+#[test]
+fn one_minimum_counts_in_the_whole_cluster() {
+    let mut cluster = Cluster::with(3, &[1, 2, 3], "3");
+    let default = cluster.image.configs(&Resource::BrokerDefault).unwrap();
+    assert_eq!(default["min.insync.replicas"], "1", "brokers' own files do not count");
+    let set = |value| [(OperationKind::Set, "min.insync.replicas", Some(value))];
+    let one = refused(cluster.alter(ConfigTarget::Broker("1".into()), &set("2")));
+    assert_eq!(one.0, ErrorCode::InvalidConfig);
+    let gone = [(OperationKind::Delete, "min.insync.replicas", None)];
+    let all = ConfigTarget::Broker(String::new());
+    assert_eq!(refused(cluster.alter(all.clone(), &gone)).0, ErrorCode::InvalidConfig);
+
+    cluster.set(3, BrokerState::Fenced);
+    assert_eq!(cluster.told(), "1@0 [1 2] (3)");
+    cluster.alter(topic("t"), &set("2")).unwrap();
+    assert_eq!(cluster.told(), "1@0 [1 2] ()", "from now on records are committed without it");
+    cluster.alter(topic("t"), &set("3")).unwrap();
+    cluster.set(2, BrokerState::Fenced);
+    assert_eq!(cluster.told(), "1@0 [1] (2)");
+    cluster.alter(topic("t"), &gone).unwrap();
+    assert_eq!(cluster.told(), "1@0 [1] ()");
+    cluster.alter(all, &set("2")).unwrap();
+    assert_eq!(cluster.first().1.in_sync_min(2), 2);
+    assert!(topic_key("min.insync.replicas").is_some());
+}
+
+#[test]
+fn replicas_are_spread_over_racks_and_only_on_brokers_that_serve() {
+    // Racks of the brokers from 1 on │ replicas │ the most and fewest leaders of 60 │ replicas
+    let cases: [(&[&str], i16, (usize, usize)); 5] = [
+        (&["a", "b", "c"], 3, (20, 60)),
+        (&["a", "a", "b", "b", "c", "c"], 3, (10, 30)),
+        (&["a", "a", "a", "b", "b", "b"], 2, (10, 20)),
+        (&["a", "b", "a", "b"], 4, (15, 60)),
+        (&["a", "a", "b", "b", "c", "c"], 2, (10, 20)),
+    ];
+    for (racks, factor, expected) in cases {
+        let mut cluster = Cluster::of(0);
+        for (id, rack) in (1..).zip(racks) {
+            let record = BrokerRecord { rack: Some((*rack).to_owned()), ..registration(id) };
+            cluster.register(record, Lost::Nothing).unwrap();
+            cluster.set(id, BrokerState::Serving);
+        }
+        cluster.register(registration(50), Lost::Nothing).unwrap();
+        cluster.create(named("t", 60, factor)).unwrap();
+        let topic = cluster.image.topic_by_name("t").unwrap();
+        let factor = usize::try_from(factor).unwrap();
+        let rack = |id: &BrokerId| racks[usize::try_from(id.get()).unwrap() - 1];
+        for partition in &topic.partitions {
+            let seen: std::collections::BTreeSet<_> = partition.replicas.iter().map(rack).collect();
+            let there: std::collections::BTreeSet<_> = racks.iter().collect();
+            assert_eq!(seen.len(), factor.min(there.len()), "{racks:?} {:?}", partition.replicas);
+        }
+        for id in (1..).take(racks.len()).map(broker) {
+            let leads = topic.partitions.iter().filter(|it| it.leader == Some(id)).count();
+            let holds = topic.partitions.iter().filter(|it| it.replicas.contains(&id)).count();
+            assert_eq!((leads, holds), expected, "{racks:?} {factor}: broker {id}");
+        }
+        let (code, message) = refused(cluster.create(named("u", 1, 7)));
+        assert_eq!(code, ErrorCode::InvalidReplicationFactor);
+        let registered = format!("only {} of {} registered", racks.len(), racks.len() + 1);
+        assert!(message.contains(&registered), "{message}");
+    }
+}
+
+#[test]
+fn small_topics_go_where_few_partitions_are_led() {
+    let mut cluster = Cluster::of(2);
+    cluster.create(named("old", 30, 1)).unwrap();
+    cluster.join(3);
+    for n in 0..30 {
+        cluster.create(named(&format!("new-{n}"), 1, 1)).unwrap();
+    }
+    let leaders = cluster.image.topics().flat_map(|topic| &topic.partitions).map(|it| it.leader);
+    let counts = counted(leaders);
+    assert_eq!(counts.into_values().collect::<Vec<_>>(), [20, 20, 20]);
+}
+
+#[test]
+fn a_broker_that_is_cordoned_gets_nothing_new() {
+    let mut cluster = Cluster::of(3);
+    let cordon = [(OperationKind::Set, "cordoned.log.dirs", Some("*"))];
+    cluster.alter(ConfigTarget::Broker("2".into()), &cordon).unwrap();
+    cluster.create(named("t", 30, 2)).unwrap();
+    let partitions = &cluster.image.topic_by_name("t").unwrap().partitions;
+    assert!(partitions.iter().all(|it| !it.replicas.contains(&broker(2))));
+    assert!(refused(cluster.create(named("u", 1, 3))).1.contains("only 2 of 3 registered"));
+    let lift = [(OperationKind::Delete, "cordoned.log.dirs", None)];
+    cluster.alter(ConfigTarget::Broker("2".into()), &lift).unwrap();
+    cluster.create(named("u", 1, 3)).unwrap();
+}
+
+#[test]
+fn a_topic_by_hand_needs_one_broker_that_serves() {
+    let mut cluster = Cluster::of(2);
+    cluster.set(1, BrokerState::Fenced);
+    cluster.create(by_hand("t", &[(0, &[1, 2])])).unwrap();
+    assert_eq!(cluster.told(), "2@0 [2] ()");
+    let (code, message) = refused(cluster.create(by_hand("u", &[(0, &[1])])));
+    assert_eq!(code, ErrorCode::InvalidReplicaAssignment);
+    assert!(message.contains("fenced or in controlled shutdown"), "{message}");
+}
+
+/// A broker with all its leaderships is lost: one decision, well below what clients notice.
+#[test]
+fn ten_thousand_partitions_are_led_anew_in_one_decision() {
+    let mut cluster = Cluster::of(3);
+    cluster.create(named("t", 5_000, 3)).unwrap();
+    for n in 0..500 {
+        cluster.create(named(&format!("t{n}"), 10, 3)).unwrap();
+    }
+    let led = |cluster: &Cluster, id| {
+        let all = cluster.image.topics().flat_map(|topic| &topic.partitions);
+        all.filter(|it| it.leader == Some(broker(id))).count()
+    };
+    assert!((3_200..3_500).contains(&led(&cluster, 1)));
+    let epoch = cluster.image.broker(broker(1)).unwrap().epoch;
+    let request = Command::SetBrokerState { broker: broker(1), epoch, state: BrokerState::Fenced };
+    let decision = cluster.rules.step(request, &cluster.image, 1);
+    assert_eq!(decision.records.len(), 10_001);
+    cluster.image.apply_all(&decision.records).unwrap();
+    assert_eq!((led(&cluster, 1), led(&cluster, 2) + led(&cluster, 3)), (0, 10_000));
+    let bytes: usize = decision.records.iter().map(|record| record.to_bytes().len()).sum();
+    assert!(bytes < 1 << 20, "{bytes} bytes in one batch");
+}

@@ -1,0 +1,393 @@
+//! Is this text a value of that config? Kafka's rules and Kafka's words.
+
+use std::collections::BTreeMap;
+
+use std::net::IpAddr;
+
+use super::number::{double_text, parse_double};
+use super::{
+    Check, ConfigKey, Effect, Kind, Layers, VALUE_UNITS_MAX, broker_key, group_key, topic_key,
+};
+
+/// Why a text is no value of a config. Kafka answers it with INVALID_CONFIG.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidValue {
+    /// No config has this name.
+    #[error("Unknown topic config name: {0}")]
+    UnknownTopicConfig(String),
+    /// No config has this name.
+    #[error("Unknown broker config name: {0}")]
+    UnknownBrokerConfig(String),
+    /// No config has this name.
+    #[error("Unknown group config name: {0}")]
+    UnknownGroupConfig(String),
+    /// A group's config is beyond what the broker allows.
+    #[error("{name} must be in the range {least} to {most} inclusive.")]
+    GroupRange {
+        /// The config.
+        name: &'static str,
+        /// The least that the broker allows.
+        least: i64,
+        /// The most that it allows.
+        most: i64,
+    },
+    /// A member would be dead before its next heartbeat.
+    #[error("{0} must be greater than {1}")]
+    GroupOrder(&'static str, &'static str),
+    /// The value's shape or size is wrong.
+    #[error("Invalid value {value} for configuration {name}: {reason}")]
+    Value {
+        /// The config.
+        name: &'static str,
+        /// What was given.
+        value: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A list with nothing between two commas.
+    #[error("Configuration '{0}' values must not be empty.")]
+    EmptyItem(&'static str),
+    /// A list that names an item twice.
+    #[error("Configuration '{0}' values must not be duplicated.")]
+    RepeatedItem(&'static str),
+    /// More than [`VALUE_UNITS_MAX`].
+    #[error(
+        "The configuration value cannot be added because it exceeds the maximum value size of {VALUE_UNITS_MAX} bytes."
+    )]
+    TooLong,
+    /// Two configs that contradict each other.
+    #[error(
+        "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
+    )]
+    CompactionLag {
+        /// The lower limit.
+        min: i64,
+        /// The upper limit, which is lower.
+        max: i64,
+    },
+    /// No client could connect any more.
+    #[error(
+        "requirement failed: max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
+         property is set."
+    )]
+    NoConnections,
+    /// A value that promises what the broker cannot do yet.
+    #[error("{0}")]
+    Unsupported(&'static str),
+}
+
+/// Whether a topic's config may have this value.
+pub fn check_topic_value(name: &str, value: &str) -> Result<(), InvalidValue> {
+    let key = topic_key(name).ok_or_else(|| InvalidValue::UnknownTopicConfig(name.to_owned()))?;
+    if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
+        return Err(InvalidValue::Unsupported(
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
+        ));
+    }
+    check_value(key, value)
+}
+
+/// Whether all configs of one topic may stand together.
+pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), InvalidValue> {
+    for (name, value) in configs {
+        check_topic_value(name, value)?;
+    }
+    let number = |name: &str| {
+        let own = configs.get(name).map(String::as_str);
+        let text = own.or_else(|| topic_key(name).and_then(|key| key.default));
+        text.and_then(|text| text.trim().parse::<i64>().ok())
+    };
+    match (number("min.compaction.lag.ms"), number("max.compaction.lag.ms")) {
+        (Some(min), Some(max)) if min > max => Err(InvalidValue::CompactionLag { min, max }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether all configs of one group may stand together, on a broker with these settings.
+pub fn check_group_configs(
+    configs: &BTreeMap<String, String>,
+    layers: &Layers<'_>,
+) -> Result<(), InvalidValue> {
+    for (name, value) in configs {
+        let key = group_key(name).ok_or_else(|| InvalidValue::UnknownGroupConfig(name.clone()))?;
+        check_value(key, value)?;
+    }
+    let number = |name: &'static str| -> Option<i64> {
+        layers.group_value(Some(configs), group_key(name)?).0.trim().parse().ok()
+    };
+    const INTERVAL: &str = "consumer.heartbeat.interval.ms";
+    const SESSION: &str = "consumer.session.timeout.ms";
+    const SHARE_INTERVAL: &str = "share.heartbeat.interval.ms";
+    const SHARE_SESSION: &str = "share.session.timeout.ms";
+    const STREAMS_INTERVAL: &str = "streams.heartbeat.interval.ms";
+    const STREAMS_SESSION: &str = "streams.session.timeout.ms";
+    const COPIES: &str = "streams.num.standby.replicas";
+    let limits = [
+        (
+            STREAMS_INTERVAL,
+            "group.streams.min.heartbeat.interval.ms",
+            "group.streams.max.heartbeat.interval.ms",
+        ),
+        (
+            STREAMS_SESSION,
+            "group.streams.min.session.timeout.ms",
+            "group.streams.max.session.timeout.ms",
+        ),
+        (
+            INTERVAL,
+            "group.consumer.min.heartbeat.interval.ms",
+            "group.consumer.max.heartbeat.interval.ms",
+        ),
+        (SESSION, "group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
+        (
+            SHARE_INTERVAL,
+            "group.share.min.heartbeat.interval.ms",
+            "group.share.max.heartbeat.interval.ms",
+        ),
+        (SHARE_SESSION, "group.share.min.session.timeout.ms", "group.share.max.session.timeout.ms"),
+        (
+            "share.record.lock.duration.ms",
+            "group.share.min.record.lock.duration.ms",
+            "group.share.max.record.lock.duration.ms",
+        ),
+        (
+            "share.delivery.count.limit",
+            "group.share.min.delivery.count.limit",
+            "group.share.max.delivery.count.limit",
+        ),
+        (
+            "share.partition.max.record.locks",
+            "group.share.min.partition.max.record.locks",
+            "group.share.max.partition.max.record.locks",
+        ),
+    ];
+    for (name, least, most) in limits {
+        if let (Some(value), Some(least), Some(most)) =
+            (number(name), layers.number(least), layers.number(most))
+            && configs.contains_key(name)
+            && !(least..=most).contains(&value)
+        {
+            return Err(InvalidValue::GroupRange { name, least, most });
+        }
+    }
+    let most = layers.number("group.streams.max.standby.replicas").unwrap_or(i64::MAX);
+    if configs.contains_key(COPIES) && number(COPIES) > Some(most) {
+        return Err(InvalidValue::GroupRange { name: COPIES, least: 0, most });
+    }
+    let orders =
+        [(SESSION, INTERVAL), (SHARE_SESSION, SHARE_INTERVAL), (STREAMS_SESSION, STREAMS_INTERVAL)];
+    for (session, interval) in orders {
+        if !configs.is_empty() && number(session) <= number(interval) {
+            return Err(InvalidValue::GroupOrder(session, interval));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a broker's config may have this value.
+pub fn check_broker_value(name: &str, value: &str) -> Result<(), InvalidValue> {
+    let key = broker_key(name).ok_or_else(|| InvalidValue::UnknownBrokerConfig(name.to_owned()))?;
+    check_value(key, value)?;
+    let mut items: Vec<&str> = match key.kind {
+        Kind::List => list_items(value).collect(),
+        _ => return Ok(()),
+    };
+    items.sort_unstable();
+    // Of a topic's lists Kafka drops what is there twice.
+    if items.is_sorted_by(|one, other| one < other) {
+        Ok(())
+    } else {
+        Err(InvalidValue::RepeatedItem(key.name))
+    }
+}
+
+/// Whether all configs that were set on a broker, or on all of them, may stand together.
+pub fn check_broker_configs(configs: &BTreeMap<String, String>) -> Result<(), InvalidValue> {
+    let text = |name| configs.get(name).map_or("", |value| value.trim());
+    let locks_out = text("max.connections.per.ip").parse() == Ok(0);
+    if locks_out && text("max.connections.per.ip.overrides").is_empty() {
+        return Err(InvalidValue::NoConnections);
+    }
+    Ok(())
+}
+
+/// The items of a list's text: what stands between commas, without the blanks around it.
+pub fn list_items(value: &str) -> impl Iterator<Item = &str> {
+    let value = value.trim();
+    let parts = if value.is_empty() { None } else { Some(value.split(',').map(str::trim)) };
+    parts.into_iter().flatten()
+}
+
+/// A value in the form in which Kafka shows it: no blanks around it, numbers as Java writes them, no list item of a
+/// topic's twice.
+pub fn canonical(key: Option<&ConfigKey>, value: &str) -> String {
+    let trimmed = value.trim();
+    let Some(key) = key else { return trimmed.to_owned() };
+    let number = match key.kind {
+        Kind::Boolean => Some(trimmed.to_ascii_lowercase()),
+        Kind::List => {
+            let mut items: Vec<&str> = Vec::new();
+            for item in list_items(trimmed) {
+                if key.check == Check::ThrottledReplicas || !items.contains(&item) {
+                    items.push(item);
+                }
+            }
+            Some(items.join(","))
+        }
+        Kind::Int | Kind::Short | Kind::Long => {
+            trimmed.parse().ok().map(|number: i64| number.to_string())
+        }
+        Kind::Double => parse_double(trimmed).map(double_text),
+        Kind::String | Kind::Class | Kind::Password => None,
+    };
+    number.unwrap_or_else(|| trimmed.to_owned())
+}
+
+fn check_value(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue> {
+    check_shape(key, value)?;
+    let default = key.default.unwrap_or_default();
+    let (Effect::DefaultOnly(why), given) = (key.effect, value.trim()) else { return Ok(()) };
+    if given.is_empty() || canonical(Some(key), value) == default {
+        return Ok(());
+    }
+    let reason = match key.kind {
+        Kind::Class => format!("Class {given} could not be found."),
+        _ => format!("Only '{default}' is accepted: {why}"),
+    };
+    Err(InvalidValue::Value { name: key.name, value: value.to_owned(), reason })
+}
+
+/// Whether a text has the shape and size of a config's values.
+fn check_shape(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue> {
+    if value.encode_utf16().count() > VALUE_UNITS_MAX {
+        return Err(InvalidValue::TooLong);
+    }
+    let wrong = |reason: String| {
+        Err(InvalidValue::Value { name: key.name, value: value.to_owned(), reason })
+    };
+    let number = value.trim();
+    let not_a_number = || wrong(format!("Not a number of type {}", key.kind.name()));
+    match key.kind {
+        Kind::Boolean => {
+            if number.eq_ignore_ascii_case("true") || number.eq_ignore_ascii_case("false") {
+                Ok(())
+            } else {
+                wrong("Expected value to be either true or false".to_owned())
+            }
+        }
+        Kind::String => match key.check {
+            Check::OneOf(words) if !words.contains(&number) => wrong(one_of(words)),
+            Check::OneOfAnyCase(words)
+                if !words.iter().any(|it| it.eq_ignore_ascii_case(number)) =>
+            {
+                wrong(format!("String must be one of (case insensitive): {}", words.join(", ")))
+            }
+            Check::ConnectionsByAddress => match connections_by_address(value) {
+                Some(_) => Ok(()),
+                None => wrong(
+                    "Write ADDRESS:CONNECTIONS,ADDRESS:CONNECTIONS,... without names of hosts"
+                        .to_owned(),
+                ),
+            },
+            Check::OffsetReset if !super::offset_reset::is_offset_reset(number) => {
+                wrong("Write latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
+            }
+            _ => Ok(()),
+        },
+        Kind::Class | Kind::Password => Ok(()),
+        Kind::Short => match number.parse::<i16>() {
+            Ok(short) => check_range(key.check, i64::from(short)).or_else(wrong),
+            Err(_) => not_a_number(),
+        },
+        Kind::Int => match number.parse::<i32>() {
+            Ok(int) => check_range(key.check, i64::from(int)).or_else(wrong),
+            Err(_) => not_a_number(),
+        },
+        Kind::Long => match number.parse::<i64>() {
+            Ok(long) => check_range(key.check, long).or_else(wrong),
+            Err(_) => not_a_number(),
+        },
+        Kind::Double => match parse_double(number) {
+            Some(double) => check_ratio(key.check, double).or_else(wrong),
+            None => not_a_number(),
+        },
+        Kind::List => check_list(key, value),
+    }
+}
+
+fn check_list(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue> {
+    let wrong =
+        |value: String, reason: String| Err(InvalidValue::Value { name: key.name, value, reason });
+    if list_items(value).any(str::is_empty) {
+        return Err(InvalidValue::EmptyItem(key.name));
+    }
+    match key.check {
+        Check::EachOf(words) => match list_items(value).find(|item| !words.contains(item)) {
+            Some(item) => wrong(item.to_owned(), one_of(words)),
+            None => Ok(()),
+        },
+        Check::ThrottledReplicas if !throttled_replicas(value) => {
+            let items: Vec<_> = list_items(value).collect();
+            wrong(
+                format!("[{}]", items.join(", ")),
+                format!(
+                    "{} must be the literal '*' or a list of replicas in the following format: \
+                     [partitionId]:[brokerId],[partitionId]:[brokerId],...",
+                    key.name
+                ),
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+fn throttled_replicas(value: &str) -> bool {
+    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    value.trim() == "*"
+        || list_items(value).all(|item| {
+            item.split_once(':').is_some_and(|(index, broker)| digits(index) && digits(broker))
+        })
+}
+
+/// Reads `address:connections` items; `None` if one is none. Names are not looked up.
+pub fn connections_by_address(value: &str) -> Option<Vec<(IpAddr, usize)>> {
+    let item = |item: &str| {
+        let (address, connections) = item.rsplit_once(':')?;
+        let address = address.trim().trim_start_matches('[').trim_end_matches(']');
+        Some((address.parse().ok()?, connections.trim().parse().ok()?))
+    };
+    list_items(value).map(item).collect()
+}
+
+fn check_range(check: Check, number: i64) -> Result<(), String> {
+    match check {
+        Check::AtLeast(least) | Check::Between(least, _) if number < least => {
+            Err(format!("Value must be at least {least}"))
+        }
+        Check::Between(_, most) if number > most => {
+            Err(format!("Value must be no more than {most}"))
+        }
+        Check::BetweenOr(least, most, other)
+            if !(least..=most).contains(&number) && number != other =>
+        {
+            Err(format!("Value must be between {least} and {most} or equal to {other}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_ratio(check: Check, number: f64) -> Result<(), String> {
+    match check {
+        Check::Between(least, _) if number < least as f64 => {
+            Err(format!("Value must be at least {least}"))
+        }
+        Check::Between(_, most) if number > most as f64 => {
+            Err(format!("Value must be no more than {most}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn one_of(words: &[&str]) -> String {
+    format!("String must be one of: {}", words.join(", "))
+}

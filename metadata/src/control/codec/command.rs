@@ -1,0 +1,136 @@
+//! Commands in bytes.
+
+use super::super::{
+    AddPartitions, AlterConfigs, AlterInSync, AlterQuotas, AlterScram, Command, ConfigOperation,
+    ConfigTarget, DeleteTopic, Election, FeatureUpdate, InSyncChange, Lost, Mode, NewTopic,
+    OperationKind, Reassignment, Registration, UpgradeType,
+};
+use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
+use crate::record::{BrokerRecord, MemberKey};
+
+/// The command that was added last.
+const NEWEST: u8 = 23;
+
+impl Command {
+    /// Appends the command's bytes.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode(self, out);
+    }
+
+    /// Reads one command that fills `bytes` exactly.
+    ///
+    /// # Errors
+    /// [`DecodeError`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        decode(bytes, NEWEST)
+    }
+}
+
+variants! { Command:
+    1 CreateTopics(topics, mode);
+    2 DeleteTopics(topics);
+    3 AddPartitions(topics, mode);
+    4 AlterConfigs(resources, mode);
+    5 AllocateProducerIds(broker);
+    6 RegisterBroker(registration);
+    7 SetFeature(name, level);
+    8 SetBrokerState { broker, epoch, state };
+    9 AlterInSync(request);
+    10 Elect { partitions, kind };
+    11 Reassign(requests);
+    12 RemoveBroker(broker);
+    13 ReportLoss { broker, epoch, logs };
+    14 UpdateFeatures(updates, mode);
+    15 AlterScram(alter);
+    20 CreateAcls(acls);
+    21 DeleteAcls(filters);
+    22 AlterQuotas(entries, mode);
+    23 SetMemberKey(key);
+}
+
+variants! { Mode:
+    0 Apply;
+    1 Validate;
+}
+
+variants! { OperationKind:
+    0 Set;
+    1 Delete;
+    2 Append;
+    3 Subtract;
+}
+
+variants! { ConfigTarget:
+    1 Topic(name);
+    2 Broker(name);
+    3 Group(name);
+    4 Other(kind, name);
+}
+
+variants! { Election:
+    0 Preferred;
+    1 Unclean;
+}
+
+variants! { UpgradeType:
+    0 Unknown;
+    1 Upgrade;
+    2 SafeDowngrade;
+    3 UnsafeDowngrade;
+}
+
+variants! { Lost:
+    0 Nothing;
+    1 Everything;
+    2 Logs(partitions);
+}
+
+structs! {
+    NewTopic { name, partitions, replication_factor, assignments, configs }
+    DeleteTopic { name, id }
+    AddPartitions { topic, count, assignments }
+    AlterConfigs { target, operations, replace }
+    ConfigOperation { key, kind, value }
+    Registration { broker, lost }
+    AlterInSync { broker, broker_epoch, changes }
+    InSyncChange { partition, leader_epoch, partition_epoch, in_sync }
+    Reassignment { partition, target }
+    FeatureUpdate { name, level, kind }
+    AlterScram { deletions, upsertions, decoy_key }
+    AlterQuotas { entity, changes }
+}
+
+/// As a broker says it of itself: what the controller alone knows is not in it.
+impl Field for BrokerRecord {
+    fn put(&self, out: &mut Vec<u8>) {
+        let Self { broker, directory, endpoints, rack, epoch, state, served: _ } = self;
+        broker.put(out);
+        directory.put(out);
+        endpoints.put(out);
+        rack.put(out);
+        epoch.put(out);
+        state.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, _name: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self {
+            broker: fields.take("broker id")?,
+            directory: fields.take("directory id")?,
+            endpoints: fields.take("endpoints")?,
+            rack: fields.take("rack")?,
+            epoch: fields.take("broker epoch")?,
+            state: fields.take("broker state")?,
+            served: 0,
+        })
+    }
+}
+
+impl Field for MemberKey {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend(self.0);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.array(name).map(Self)
+    }
+}

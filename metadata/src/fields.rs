@@ -1,0 +1,274 @@
+//! Fields one after the other: how metadata travels and lies on disk.
+//!
+//! Numbers are big-endian, a text is `length: u32 | UTF-8`, a list is `count: u32 | items`, what may be missing is
+//! `present: u8 (0 or 1) | value`. The same values always have the same bytes. Every length is compared with the bytes
+//! left before anything is reserved, and every item takes at least one of them.
+
+use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+
+use super::image::ConfigMap;
+
+/// Why bytes are no metadata record, command or reply that this program may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// Written by a newer program.
+    #[error("kind {0} is unknown: a newer version of Corelog wrote it")]
+    UnknownKind(u8),
+    /// Written by a newer program.
+    #[error("kind {kind} has version {version}, the newest known here is {known}")]
+    NewerVersion {
+        /// The kind.
+        kind: u8,
+        /// The version it was written in.
+        version: u8,
+        /// The newest version this program reads.
+        known: u8,
+    },
+    /// The bytes end inside a field.
+    #[error("the bytes end inside the {0}")]
+    Truncated(&'static str),
+    /// Bytes are left after the last field.
+    #[error("there are {0} bytes too many")]
+    TrailingBytes(usize),
+    /// A field holds what it may not hold.
+    #[error("the {0} is invalid")]
+    Invalid(&'static str),
+    /// Longer than any may be.
+    #[error("{0} bytes are more than any may have")]
+    TooLong(usize),
+}
+
+/// The most items one list may have. In memory an item may take many times its bytes.
+const ITEMS_MAX: usize = 1 << 20;
+
+/// The bytes that no field has taken yet.
+pub(super) struct Fields<'a> {
+    left: &'a [u8],
+}
+
+impl<'a> Fields<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { left: bytes }
+    }
+
+    /// Proves that the last field was the last.
+    pub(super) fn end(self) -> Result<(), DecodeError> {
+        if self.left.is_empty() { Ok(()) } else { Err(DecodeError::TrailingBytes(self.left.len())) }
+    }
+
+    pub(super) fn take<T: Field>(&mut self, name: &'static str) -> Result<T, DecodeError> {
+        T::take(self, name)
+    }
+
+    pub(super) fn array<const N: usize>(
+        &mut self,
+        name: &'static str,
+    ) -> Result<[u8; N], DecodeError> {
+        let (taken, left) =
+            self.left.split_first_chunk::<N>().ok_or(DecodeError::Truncated(name))?;
+        self.left = left;
+        Ok(*taken)
+    }
+
+    /// A list's length, if that many items can still follow.
+    fn count(&mut self, name: &'static str) -> Result<usize, DecodeError> {
+        let count = u32::from_be_bytes(self.array(name)?) as usize;
+        if count > self.left.len() { Err(DecodeError::Truncated(name)) } else { Ok(count) }
+    }
+
+    fn text(&mut self, name: &'static str) -> Result<String, DecodeError> {
+        let length = self.count(name)?;
+        let (taken, left) =
+            self.left.split_at_checked(length).ok_or(DecodeError::Truncated(name))?;
+        self.left = left;
+        let text = std::str::from_utf8(taken);
+        text.map(str::to_owned).map_err(|_not_utf8| DecodeError::Invalid(name))
+    }
+}
+
+/// A value that has one form in bytes. What stands in a list takes at least one byte.
+pub(super) trait Field: Sized {
+    /// Appends the value's bytes.
+    fn put(&self, out: &mut Vec<u8>);
+    /// Takes the value from the front; `name` is how an error calls it.
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError>;
+}
+
+macro_rules! numbers {
+    ($($number:ident)*) => {$(
+        impl Field for $number {
+            fn put(&self, out: &mut Vec<u8>) {
+                out.extend(self.to_be_bytes());
+            }
+
+            fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+                fields.array(name).map(Self::from_be_bytes)
+            }
+        }
+    )*};
+}
+
+numbers! { u8 i8 i16 u16 i32 i64 }
+
+/// Numbers of which some are none: `new` says which are.
+macro_rules! ids {
+    ($($id:ident)*) => {$(
+        impl Field for $id {
+            fn put(&self, out: &mut Vec<u8>) {
+                self.get().put(out);
+            }
+
+            fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+                Self::new(fields.take(name)?).ok_or(DecodeError::Invalid(name))
+            }
+        }
+    )*};
+}
+
+ids! { BrokerId LeaderEpoch PartitionIndex }
+
+impl Field for bool {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(*self));
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        match fields.array(name)? {
+            [0] => Ok(false),
+            [1] => Ok(true),
+            _ => Err(DecodeError::Invalid(name)),
+        }
+    }
+}
+
+impl Field for [u8; 16] {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend(self);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.array(name)
+    }
+}
+
+impl Field for TopicId {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend(self.get());
+    }
+
+    /// Zeros are an id here; where they may not stand, the caller says so.
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.array(name).map(Self::new)
+    }
+}
+
+impl Field for TopicPartition {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.topic.put(out);
+        self.index.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self { topic: fields.take(name)?, index: fields.take(name)? })
+    }
+}
+
+impl Field for ErrorCode {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.code().put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Self::new(fields.take(name)?).ok_or(DecodeError::Invalid(name))
+    }
+}
+
+impl Field for String {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_count(out, self.len());
+        out.extend(self.as_bytes());
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.text(name)
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.is_some().put(out);
+        if let Some(value) = self {
+            value.put(out);
+        }
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.take::<bool>(name)?.then(|| fields.take(name)).transpose()
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_count(out, self.len());
+        for item in self {
+            item.put(out);
+        }
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        let count = fields.count(name)?;
+        if count > ITEMS_MAX {
+            return Err(DecodeError::Invalid(name));
+        }
+        // Grows with what is really there: the count is only known to be possible.
+        (0..count).map(|_| fields.take(name)).collect()
+    }
+}
+
+impl Field for ConfigMap {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_count(out, self.len());
+        for (key, value) in self {
+            key.put(out);
+            value.put(out);
+        }
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        let pairs: Vec<(String, String)> = fields.take(name)?;
+        // In another order it would be another form of the same map.
+        if pairs.is_sorted_by(|before, next| before.0 < next.0) {
+            Ok(pairs.into_iter().collect())
+        } else {
+            Err(DecodeError::Invalid(name))
+        }
+    }
+}
+
+impl<T: Field, U: Field> Field for (T, U) {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Ok((fields.take(name)?, fields.take(name)?))
+    }
+}
+
+impl<T: Field, U: Field, V: Field> Field for (T, U, V) {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+        self.1.put(out);
+        self.2.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Ok((fields.take(name)?, fields.take(name)?, fields.take(name)?))
+    }
+}
+
+fn put_count(out: &mut Vec<u8>, count: usize) {
+    let count = u32::try_from(count).expect("what is written came in one request or one batch");
+    out.extend(count.to_be_bytes());
+}

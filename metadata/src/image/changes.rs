@@ -1,0 +1,107 @@
+//! What differs between two images, as far as a broker has to act on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use protocol::{BrokerId, TopicId, TopicPartition};
+
+use super::{ApplyError, Broker, Image, Record, Resource, Topic};
+use crate::record::BrokerState;
+
+/// Everything that may not be what it was: a little too much does no harm.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Topics that are gone, as they were.
+    pub deleted: Vec<Rc<Topic>>,
+    /// Partitions that are new, or that are held or led by others.
+    pub partitions: BTreeSet<TopicPartition>,
+    /// Topics whose own configs have changed.
+    pub configs: BTreeSet<TopicId>,
+    /// Configs of brokers have changed, which topics inherit.
+    pub broker_configs: bool,
+    /// Brokers that are fenced now, and what they were before: those that were leaving have stopped, others fell silent.
+    pub fenced: BTreeMap<BrokerId, BrokerState>,
+}
+
+impl Changes {
+    /// Compares two images, whatever lies between them.
+    pub fn between(before: &Image, after: &Image) -> Self {
+        let mut changes = Self::default();
+        let is_gone = |topic: &&Rc<Topic>| after.topic(topic.id).is_none();
+        changes.deleted.extend(before.topics().filter(is_gone).cloned());
+        for topic in after.topics() {
+            let known = before.topic(topic.id);
+            if known.is_some_and(|known| Rc::ptr_eq(known, topic)) {
+                continue;
+            }
+            let was = |index| known.and_then(|known| known.partition(index));
+            let changed = topic.indexed().filter(|(index, now)| was(*index) != Some(*now));
+            let changed = changed.map(|(index, _)| TopicPartition { topic: topic.id, index });
+            changes.partitions.extend(changed);
+            if known.map_or(!topic.configs.is_empty(), |known| known.configs != topic.configs) {
+                changes.configs.insert(topic.id);
+            }
+        }
+        changes.broker_configs = inherited(before) != inherited(after);
+        after.brokers().for_each(|broker| changes.note_broker(before, broker));
+        changes
+    }
+
+    /// Notes what `record` is about to change in `image`.
+    fn note(&mut self, image: &Image, record: &Record) {
+        match record {
+            Record::Partition(it) => {
+                self.partitions.insert(TopicPartition { topic: it.topic, index: it.index });
+            }
+            Record::TopicDeleted { topic } => self.deleted.extend(image.topic(*topic).cloned()),
+            Record::ConfigSet { resource, .. } | Record::ConfigCleared { resource, .. } => {
+                match resource {
+                    Resource::Topic(topic) => {
+                        self.configs.insert(*topic);
+                    }
+                    Resource::Broker(_) | Resource::BrokerDefault => self.broker_configs = true,
+                    Resource::Group(_) | Resource::ClientMetrics(_) => {}
+                }
+            }
+            Record::BrokerRegistered(broker) => self.note_broker(image, broker),
+            Record::TopicCreated { .. }
+            | Record::BrokerRemoved { .. }
+            | Record::ProducerIdsAllocated { .. }
+            | Record::ScramSet { .. }
+            | Record::ScramRemoved { .. }
+            | Record::DecoyKey { .. }
+            | Record::FeatureLevel { .. }
+            | Record::AclAdded(_)
+            | Record::AclRemoved(_)
+            | Record::QuotaChanged { .. }
+            | Record::MemberKey(_) => {}
+        }
+    }
+
+    fn note_broker(&mut self, before: &Image, now: &Broker) {
+        let before = before.broker(now.broker).map_or(BrokerState::Fenced, |it| it.state);
+        if now.state == BrokerState::Fenced && before != BrokerState::Fenced {
+            self.fenced.insert(now.broker, before);
+        }
+    }
+}
+
+impl Image {
+    /// Takes in the next records of the log and says what they change, without looking at anything else. After an error
+    /// the image has those before the one that cannot be applied.
+    pub fn advance(&mut self, records: &[Record]) -> Result<Changes, ApplyError> {
+        let mut changes = Changes::default();
+        for record in records {
+            changes.note(self, record);
+            self.apply(record)?;
+        }
+        Ok(changes)
+    }
+}
+
+/// The configs that topics inherit.
+fn inherited(image: &Image) -> BTreeMap<&Resource, &super::ConfigMap> {
+    let counts =
+        |resource: &&Resource| matches!(resource, Resource::Broker(_) | Resource::BrokerDefault);
+    image.configs.iter().filter(|(resource, _)| counts(resource)).collect()
+}

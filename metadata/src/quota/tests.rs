@@ -1,0 +1,63 @@
+//! The figure that counts is the first in Kafka's order, and a default gives each as much for itself.
+
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+
+pub(crate) fn any_entity() -> BoxedStrategy<Entity> {
+    let named = || {
+        let exactly = "[a-c]".prop_map(Named::Exactly);
+        prop::option::of(prop_oneof![Just(Named::Default), exactly])
+    };
+    (named(), named(), named())
+        .prop_map(|(user, client_id, ip)| Entity { user, client_id, ip })
+        .boxed()
+}
+
+pub(crate) fn any_key() -> BoxedStrategy<QuotaKey> {
+    select(&QuotaKey::ALL[..]).boxed()
+}
+
+#[test]
+fn the_most_exact_figure_counts() {
+    let exactly = |name: &str| Some(Named::Exactly(name.to_owned()));
+    let default = || Some(Named::Default);
+    // As measured on Kafka: all eight were set, and the strongest was removed one by one.
+    let order = [
+        (exactly("alice"), exactly("app")),
+        (exactly("alice"), default()),
+        (exactly("alice"), None),
+        (default(), exactly("app")),
+        (default(), default()),
+        (default(), None),
+        (None, exactly("app")),
+        (None, default()),
+    ];
+    let entities = order.map(|(user, client_id)| Entity { user, client_id, ip: None });
+    let key = QuotaKey::ProducerByteRate;
+    let mut quotas = Quotas::default();
+    for (place, entity) in (1u32..).zip(&entities) {
+        quotas.set(entity, key, Some(Amount::new(f64::from(place))));
+    }
+    for (place, entity) in (1u32..).zip(&entities) {
+        let (sharing, amount) = quotas.for_client(key, "alice", "app").unwrap();
+        assert_eq!(amount.get(), f64::from(place));
+        assert_eq!(sharing.user.is_some(), entity.user.is_some());
+        assert_ne!(sharing.user, default(), "each user has a share of his own");
+        quotas.set(entity, key, None);
+    }
+    assert_eq!(quotas, Quotas::default());
+}
+
+#[test]
+fn addresses_have_their_own() {
+    let key = QuotaKey::ConnectionCreationRate;
+    let mut quotas = Quotas::default();
+    let of = |ip| Entity { ip: Some(ip), ..Entity::default() };
+    quotas.set(&of(Named::Default), key, Some(Amount::new(5.0)));
+    quotas.set(&of(Named::Exactly("10.0.0.1".to_owned())), key, Some(Amount::new(1.0)));
+    assert_eq!(quotas.for_address(key, "10.0.0.1"), Some(Amount::new(1.0)));
+    assert_eq!(quotas.for_address(key, "10.0.0.2"), Some(Amount::new(5.0)));
+    assert_eq!(quotas.for_address(QuotaKey::ProducerByteRate, "10.0.0.1"), None);
+}

@@ -1,0 +1,160 @@
+//! A record's bytes, read: every length is compared with the bytes left before anything is reserved.
+
+use protocol::{BrokerId, TopicId};
+
+use super::encode::{
+    ACL_ADDED, ACL_REMOVED, BROKER_REGISTERED, BROKER_REMOVED, CLUSTERED, CONFIG_CLEARED,
+    CONFIG_SET, DECOY_KEY, FEATURE_LEVEL, FIRST, MEMBER_KEY, NO_BROKER, PARTITION,
+    PRODUCER_IDS_ALLOCATED, QUOTA_CHANGED, REMEMBERED, RESOURCE_BROKER, RESOURCE_BROKER_DEFAULT,
+    RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, SCRAM_REMOVED, SCRAM_SET,
+    TOPIC_CREATED, TOPIC_DELETED,
+};
+use super::{
+    BrokerRecord, BrokerState, DecodeError, MemberKey, PartitionRecord, RECORD_BYTES_MAX, Record,
+    Resource,
+};
+use crate::fields::Fields;
+
+impl Record {
+    /// Reads one record that fills `bytes` exactly.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        if bytes.len() > RECORD_BYTES_MAX {
+            return Err(DecodeError::TooLong(bytes.len()));
+        }
+        let mut fields = Fields::new(bytes);
+        let [kind, version] = fields.array("head")?;
+        let known = match kind {
+            BROKER_REGISTERED => REMEMBERED,
+            PARTITION => CLUSTERED,
+            TOPIC_CREATED..=MEMBER_KEY => FIRST,
+            unknown => return Err(DecodeError::UnknownKind(unknown)),
+        };
+        if version > known {
+            return Err(DecodeError::NewerVersion { kind, version, known });
+        }
+        let record = match kind {
+            TOPIC_CREATED => {
+                Self::TopicCreated { topic: topic(&mut fields)?, name: fields.take("topic name")? }
+            }
+            PARTITION => Self::Partition(partition(&mut fields, version)?),
+            TOPIC_DELETED => Self::TopicDeleted { topic: topic(&mut fields)? },
+            CONFIG_SET => Self::ConfigSet {
+                resource: resource(&mut fields)?,
+                key: fields.take("config name")?,
+                value: fields.take("config value")?,
+            },
+            CONFIG_CLEARED => Self::ConfigCleared {
+                resource: resource(&mut fields)?,
+                key: fields.take("config name")?,
+            },
+            BROKER_REGISTERED => Self::BrokerRegistered(broker(&mut fields, version)?),
+            PRODUCER_IDS_ALLOCATED => Self::ProducerIdsAllocated {
+                broker: fields.take("broker id")?,
+                next: fields.take("producer id")?,
+            },
+            FEATURE_LEVEL => Self::FeatureLevel {
+                name: fields.take("feature name")?,
+                level: fields.take("feature level")?,
+            },
+            BROKER_REMOVED => Self::BrokerRemoved { broker: fields.take("broker id")? },
+            SCRAM_SET => Self::ScramSet {
+                user: fields.take("user")?,
+                mechanism: fields.take("mechanism")?,
+                credential: fields.take("credential")?,
+            },
+            SCRAM_REMOVED => Self::ScramRemoved {
+                user: fields.take("user")?,
+                mechanism: fields.take("mechanism")?,
+            },
+            DECOY_KEY => Self::DecoyKey { key: fields.take("decoy key")? },
+            ACL_ADDED => Self::AclAdded(fields.take("rule")?),
+            ACL_REMOVED => Self::AclRemoved(fields.take("rule")?),
+            QUOTA_CHANGED => Self::QuotaChanged {
+                entity: fields.take("entity")?,
+                key: fields.take("quota")?,
+                value: fields.take("amount")?,
+            },
+            MEMBER_KEY => Self::MemberKey(MemberKey(fields.array("key")?)),
+            unknown => return Err(DecodeError::UnknownKind(unknown)),
+        };
+        fields.end()?;
+        Ok(record)
+    }
+}
+
+fn topic(fields: &mut Fields<'_>) -> Result<TopicId, DecodeError> {
+    let topic: TopicId = fields.take("topic id")?;
+    if topic.is_zero() { Err(DecodeError::Invalid("topic id")) } else { Ok(topic) }
+}
+
+fn partition(fields: &mut Fields<'_>, version: u8) -> Result<PartitionRecord, DecodeError> {
+    let mut record = PartitionRecord {
+        topic: topic(fields)?,
+        index: fields.take("partition index")?,
+        replicas: fields.take("replicas")?,
+        in_sync: fields.take("in-sync replicas")?,
+        leader: match fields.take("leader")? {
+            NO_BROKER => None,
+            broker => Some(BrokerId::new(broker).ok_or(DecodeError::Invalid("leader"))?),
+        },
+        leader_epoch: fields.take("leader epoch")?,
+        partition_epoch: fields.take("partition epoch")?,
+        eligible: Vec::new(),
+        target: Vec::new(),
+        adding: Vec::new(),
+    };
+    if record.partition_epoch < 0 {
+        return Err(DecodeError::Invalid("partition epoch"));
+    }
+    if version >= CLUSTERED {
+        record.eligible = fields.take("eligible replicas")?;
+        record.target = fields.take("target replicas")?;
+        record.adding = fields.take("added replicas")?;
+    }
+    check_version(version, record.version())?;
+    Ok(record)
+}
+
+fn broker(fields: &mut Fields<'_>, version: u8) -> Result<BrokerRecord, DecodeError> {
+    let mut record = BrokerRecord {
+        broker: fields.take("broker id")?,
+        directory: fields.take("directory id")?,
+        endpoints: fields.take("endpoints")?,
+        rack: fields.take("rack")?,
+        epoch: 0,
+        state: BrokerState::default(),
+        served: 0,
+    };
+    if version >= CLUSTERED {
+        record.epoch = fields.take("broker epoch")?;
+        record.state = fields.take("broker state")?;
+        if record.epoch < 0 {
+            return Err(DecodeError::Invalid("broker epoch"));
+        }
+    }
+    if version >= REMEMBERED {
+        record.served = fields.take("registration")?;
+        if record.served < 0 {
+            return Err(DecodeError::Invalid("registration"));
+        }
+    }
+    check_version(version, record.version())?;
+    Ok(record)
+}
+
+/// One record, one form: a version that was not needed is refused.
+fn check_version(version: u8, needed: u8) -> Result<(), DecodeError> {
+    if version == needed { Ok(()) } else { Err(DecodeError::Invalid("version")) }
+}
+
+fn resource(fields: &mut Fields<'_>) -> Result<Resource, DecodeError> {
+    let [kind] = fields.array("resource type")?;
+    match kind {
+        RESOURCE_TOPIC => topic(fields).map(Resource::Topic),
+        RESOURCE_BROKER => fields.take("broker id").map(Resource::Broker),
+        RESOURCE_BROKER_DEFAULT => Ok(Resource::BrokerDefault),
+        RESOURCE_GROUP => fields.take("group name").map(Resource::Group),
+        RESOURCE_CLIENT_METRICS => fields.take("subscription name").map(Resource::ClientMetrics),
+        _ => Err(DecodeError::Invalid("resource type")),
+    }
+}

@@ -1,0 +1,271 @@
+//! A record's bytes, written.
+
+use protocol::BrokerId;
+
+use super::{BrokerRecord, BrokerState, Endpoint, MemberKey, PartitionRecord, Record, Resource};
+use crate::fields::{DecodeError, Field, Fields};
+use crate::scram::{ScramCredential, ScramMechanism, SecretBytes};
+
+pub(super) const TOPIC_CREATED: u8 = 1;
+pub(super) const PARTITION: u8 = 2;
+pub(super) const TOPIC_DELETED: u8 = 3;
+pub(super) const CONFIG_SET: u8 = 4;
+pub(super) const CONFIG_CLEARED: u8 = 5;
+pub(super) const BROKER_REGISTERED: u8 = 6;
+pub(super) const PRODUCER_IDS_ALLOCATED: u8 = 7;
+pub(super) const FEATURE_LEVEL: u8 = 8;
+pub(super) const BROKER_REMOVED: u8 = 9;
+pub(super) const SCRAM_SET: u8 = 10;
+pub(super) const SCRAM_REMOVED: u8 = 11;
+pub(super) const DECOY_KEY: u8 = 12;
+pub(super) const ACL_ADDED: u8 = 13;
+pub(super) const ACL_REMOVED: u8 = 14;
+pub(super) const QUOTA_CHANGED: u8 = 15;
+pub(super) const MEMBER_KEY: u8 = 16;
+
+pub(super) const RESOURCE_TOPIC: u8 = 1;
+pub(super) const RESOURCE_BROKER: u8 = 2;
+pub(super) const RESOURCE_BROKER_DEFAULT: u8 = 3;
+pub(super) const RESOURCE_GROUP: u8 = 4;
+pub(super) const RESOURCE_CLIENT_METRICS: u8 = 5;
+
+/// The version in which a kind is written if it has no other, or if nothing that a later one brought is needed.
+pub(super) const FIRST: u8 = 0;
+/// Partitions and brokers of clusters: eligible replicas and reassignments, broker epochs and states.
+pub(super) const CLUSTERED: u8 = 1;
+/// Brokers whose directories remember their registrations.
+pub(super) const REMEMBERED: u8 = 2;
+/// Stands for "no leader".
+pub(super) const NO_BROKER: i32 = -1;
+
+impl Record {
+    /// Appends the record's bytes.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::TopicCreated { topic, name } => {
+                out.extend([TOPIC_CREATED, FIRST]);
+                topic.put(out);
+                name.put(out);
+            }
+            Self::Partition(partition) => encode_partition(out, partition),
+            Self::TopicDeleted { topic } => {
+                out.extend([TOPIC_DELETED, FIRST]);
+                topic.put(out);
+            }
+            Self::ConfigSet { resource, key, value } => {
+                out.extend([CONFIG_SET, FIRST]);
+                encode_resource(out, resource);
+                key.put(out);
+                value.put(out);
+            }
+            Self::ConfigCleared { resource, key } => {
+                out.extend([CONFIG_CLEARED, FIRST]);
+                encode_resource(out, resource);
+                key.put(out);
+            }
+            Self::BrokerRegistered(broker) => encode_broker(out, broker),
+            Self::ProducerIdsAllocated { broker, next } => {
+                out.extend([PRODUCER_IDS_ALLOCATED, FIRST]);
+                broker.put(out);
+                next.put(out);
+            }
+            Self::FeatureLevel { name, level } => {
+                out.extend([FEATURE_LEVEL, FIRST]);
+                name.put(out);
+                level.put(out);
+            }
+            Self::BrokerRemoved { broker } => {
+                out.extend([BROKER_REMOVED, FIRST]);
+                broker.put(out);
+            }
+            Self::ScramSet { user, mechanism, credential } => {
+                out.extend([SCRAM_SET, FIRST]);
+                user.put(out);
+                mechanism.put(out);
+                credential.put(out);
+            }
+            Self::ScramRemoved { user, mechanism } => {
+                out.extend([SCRAM_REMOVED, FIRST]);
+                user.put(out);
+                mechanism.put(out);
+            }
+            Self::DecoyKey { key } => {
+                out.extend([DECOY_KEY, FIRST]);
+                key.put(out);
+            }
+            Self::AclAdded(acl) => {
+                out.extend([ACL_ADDED, FIRST]);
+                acl.put(out);
+            }
+            Self::AclRemoved(acl) => {
+                out.extend([ACL_REMOVED, FIRST]);
+                acl.put(out);
+            }
+            Self::QuotaChanged { entity, key, value } => {
+                out.extend([QUOTA_CHANGED, FIRST]);
+                entity.put(out);
+                key.put(out);
+                value.put(out);
+            }
+            Self::MemberKey(MemberKey(key)) => {
+                out.extend([MEMBER_KEY, FIRST]);
+                out.extend(key);
+            }
+        }
+    }
+
+    /// The record's bytes in a vector of their own.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(64);
+        self.encode(&mut out);
+        out
+    }
+}
+
+impl PartitionRecord {
+    /// The first version that can say all of it.
+    pub(super) fn version(&self) -> u8 {
+        let plain = self.eligible.is_empty() && self.target.is_empty() && self.adding.is_empty();
+        if plain { FIRST } else { CLUSTERED }
+    }
+}
+
+impl BrokerRecord {
+    /// The first version that can say all of it.
+    pub(super) fn version(&self) -> u8 {
+        let alone = self.epoch == 0 && self.state == BrokerState::default();
+        match (self.served, alone) {
+            (0, true) => FIRST,
+            (0, false) => CLUSTERED,
+            _ => REMEMBERED,
+        }
+    }
+}
+
+fn encode_partition(out: &mut Vec<u8>, partition: &PartitionRecord) {
+    let version = partition.version();
+    out.extend([PARTITION, version]);
+    partition.topic.put(out);
+    partition.index.put(out);
+    partition.replicas.put(out);
+    partition.in_sync.put(out);
+    partition.leader.map_or(NO_BROKER, BrokerId::get).put(out);
+    partition.leader_epoch.put(out);
+    partition.partition_epoch.put(out);
+    if version >= CLUSTERED {
+        partition.eligible.put(out);
+        partition.target.put(out);
+        partition.adding.put(out);
+    }
+}
+
+fn encode_broker(out: &mut Vec<u8>, broker: &BrokerRecord) {
+    let version = broker.version();
+    out.extend([BROKER_REGISTERED, version]);
+    broker.broker.put(out);
+    broker.directory.put(out);
+    broker.endpoints.put(out);
+    broker.rack.put(out);
+    if version >= CLUSTERED {
+        broker.epoch.put(out);
+        broker.state.put(out);
+    }
+    if version >= REMEMBERED {
+        broker.served.put(out);
+    }
+}
+
+impl Field for Endpoint {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.listener.put(out);
+        self.host.put(out);
+        self.port.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, _name: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self {
+            listener: fields.take("listener name")?,
+            host: fields.take("host")?,
+            port: fields.take("port")?,
+        })
+    }
+}
+
+impl Field for ScramMechanism {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.code().put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        Self::new(fields.take(name)?).ok_or(DecodeError::Invalid(name))
+    }
+}
+
+impl Field for ScramCredential {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.iterations.put(out);
+        self.salt.put(out);
+        self.stored_key.put(out);
+        self.server_key.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, _name: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self {
+            iterations: fields.take("iterations")?,
+            salt: fields.take("salt")?,
+            stored_key: fields.take("stored key")?,
+            server_key: fields.take("server key")?,
+        })
+    }
+}
+
+impl Field for SecretBytes {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        fields.take(name).map(Self)
+    }
+}
+
+impl Field for BrokerState {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(match self {
+            Self::Fenced => 0,
+            Self::Serving => 1,
+            Self::Leaving => 2,
+        });
+    }
+
+    fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
+        match fields.array(name)? {
+            [0] => Ok(Self::Fenced),
+            [1] => Ok(Self::Serving),
+            [2] => Ok(Self::Leaving),
+            _ => Err(DecodeError::Invalid(name)),
+        }
+    }
+}
+
+fn encode_resource(out: &mut Vec<u8>, resource: &Resource) {
+    match resource {
+        Resource::Topic(topic) => {
+            out.push(RESOURCE_TOPIC);
+            topic.put(out);
+        }
+        Resource::Broker(broker) => {
+            out.push(RESOURCE_BROKER);
+            broker.put(out);
+        }
+        Resource::BrokerDefault => out.push(RESOURCE_BROKER_DEFAULT),
+        Resource::Group(name) => {
+            out.push(RESOURCE_GROUP);
+            name.put(out);
+        }
+        Resource::ClientMetrics(name) => {
+            out.push(RESOURCE_CLIENT_METRICS);
+            name.put(out);
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Records survive their bytes, the bytes are fixed, and foreign bytes are refused in words.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::acl::tests::any_acl;
+use crate::quota::tests::{any_entity, any_key};
+
+/// Any record that has a legal form, whether or not it makes sense in a log.
+pub(crate) fn any_record() -> BoxedStrategy<Record> {
+    let name = "[a-z._-]{0,8}";
+    prop_oneof![
+        1 => (topic(), name).prop_map(|(topic, name)| Record::TopicCreated { topic, name }),
+        3 => partition().prop_map(Record::Partition),
+        1 => topic().prop_map(|topic| Record::TopicDeleted { topic }),
+        2 => (resource(), name, ".{0,8}")
+            .prop_map(|(resource, key, value)| Record::ConfigSet { resource, key, value }),
+        1 => (resource(), name).prop_map(|(resource, key)| Record::ConfigCleared { resource, key }),
+        1 => broker_record().prop_map(Record::BrokerRegistered),
+        1 => (broker(), any::<i64>())
+            .prop_map(|(broker, next)| Record::ProducerIdsAllocated { broker, next }),
+        1 => (name, any::<i16>()).prop_map(|(name, level)| Record::FeatureLevel { name, level }),
+        1 => broker().prop_map(|broker| Record::BrokerRemoved { broker }),
+        2 => any_acl().prop_map(Record::AclAdded),
+        1 => any_acl().prop_map(Record::AclRemoved),
+        2 => (any_entity(), any_key(), prop::option::of((1..4i32).prop_map(|it| Amount::new(it.into()))))
+            .prop_map(|(entity, key, value)| Record::QuotaChanged { entity, key, value }),
+        1 => any::<[u8; 32]>().prop_map(|key| Record::MemberKey(MemberKey(key))),
+        1 => (name, mechanism(), credential()).prop_map(|(user, mechanism, credential)| {
+            Record::ScramSet { user, mechanism, credential }
+        }),
+        1 => (name, mechanism())
+            .prop_map(|(user, mechanism)| Record::ScramRemoved { user, mechanism }),
+        1 => prop::collection::vec(any::<u8>(), 0..9)
+            .prop_map(|key| Record::DecoyKey { key: SecretBytes(key) }),
+    ]
+    .boxed()
+}
+
+fn mechanism() -> BoxedStrategy<ScramMechanism> {
+    prop::sample::select(&ScramMechanism::ALL[..]).boxed()
+}
+
+pub(crate) fn credential() -> BoxedStrategy<ScramCredential> {
+    let bytes = || prop::collection::vec(any::<u8>(), 0..9);
+    (4000..17_000i32, bytes(), bytes(), bytes())
+        .prop_map(|(iterations, salt, stored_key, server_key)| ScramCredential {
+            iterations,
+            salt,
+            stored_key,
+            server_key,
+        })
+        .boxed()
+}
+
+pub(crate) fn topic() -> BoxedStrategy<TopicId> {
+    (1u8..6)
+        .prop_map(|last| TopicId::new([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, last]))
+        .boxed()
+}
+
+pub(crate) fn broker() -> BoxedStrategy<BrokerId> {
+    (0..4i32).prop_map(|id| BrokerId::new(id).unwrap()).boxed()
+}
+
+fn partition() -> BoxedStrategy<PartitionRecord> {
+    let brokers = |most: usize| prop::collection::vec(broker(), 0..most);
+    // Mostly none, as outside of reassignments.
+    let few = move || prop_oneof![3 => Just(Vec::new()), 1 => brokers(3)];
+    let sets = (brokers(4), brokers(4), few(), few(), few());
+    let epochs = (0..4i32, 0..5i32);
+    (topic(), 0..4i32, sets, prop::option::of(broker()), epochs)
+        .prop_map(|(topic, index, sets, leader, (epoch, partition_epoch))| {
+            let (replicas, in_sync, eligible, target, adding) = sets;
+            PartitionRecord {
+                topic,
+                index: PartitionIndex::new(index).unwrap(),
+                replicas,
+                in_sync,
+                leader,
+                leader_epoch: LeaderEpoch::new(epoch).unwrap(),
+                partition_epoch,
+                eligible,
+                target,
+                adding,
+            }
+        })
+        .boxed()
+}
+
+fn resource() -> BoxedStrategy<Resource> {
+    prop_oneof![
+        4 => topic().prop_map(Resource::Topic),
+        1 => broker().prop_map(Resource::Broker),
+        1 => Just(Resource::BrokerDefault),
+        1 => "[a-z]{0,3}".prop_map(Resource::Group),
+        1 => "[a-z]{0,3}".prop_map(Resource::ClientMetrics),
+    ]
+    .boxed()
+}
+
+pub(crate) fn broker_record() -> BoxedStrategy<BrokerRecord> {
+    let endpoint = ("[A-Z]{0,5}", "[a-z.]{0,9}", any::<u16>())
+        .prop_map(|(listener, host, port)| Endpoint { listener, host, port });
+    let endpoints = prop::collection::vec(endpoint, 0..3);
+    let states = vec![BrokerState::Fenced, BrokerState::Serving, BrokerState::Leaving];
+    let cluster = (0..3i64, prop::sample::select(states), 0..2i64);
+    (broker(), any::<[u8; 16]>(), endpoints, prop::option::of("[a-z]{0,4}"), cluster)
+        .prop_map(|(broker, directory, endpoints, rack, (epoch, state, served))| BrokerRecord {
+            broker,
+            directory,
+            endpoints,
+            rack,
+            epoch,
+            state,
+            served,
+        })
+        .boxed()
+}
+
+proptest! {
+    #[test]
+    fn a_record_survives_its_bytes(record in any_record()) {
+        prop_assert_eq!(Record::decode(&record.to_bytes()), Ok(record));
+    }
+
+    #[test]
+    fn every_cut_is_refused_and_so_is_every_addition(record in any_record(), extra in any::<u8>()) {
+        let mut bytes = record.to_bytes();
+        for cut in 0..bytes.len() {
+            prop_assert!(matches!(Record::decode(&bytes[..cut]), Err(DecodeError::Truncated(_))));
+        }
+        bytes.push(extra);
+        prop_assert_eq!(Record::decode(&bytes), Err(DecodeError::TrailingBytes(1)));
+    }
+
+    #[test]
+    fn garbage_is_refused_or_read_exactly(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u8..17) {
+        let mut bytes = bytes;
+        for byte in bytes.iter_mut().take(2) {
+            *byte = if *byte % 2 == 0 { kind } else { *byte / 2 % 2 };
+        }
+        if let Ok(record) = Record::decode(&bytes) {
+            prop_assert_eq!(record.to_bytes(), bytes);
+        }
+    }
+
+    #[test]
+    fn a_flipped_byte_never_panics(record in any_record(), at in any::<prop::sample::Index>(), to in any::<u8>()) {
+        let mut bytes = record.to_bytes();
+        let at = at.index(bytes.len());
+        bytes[at] = to;
+        if let Ok(read) = Record::decode(&bytes) {
+            prop_assert_eq!(read.to_bytes(), bytes);
+        }
+    }
+}
+
+#[test]
+fn the_bytes_are_those_of_the_first_release() {
+    let record = Record::ConfigSet {
+        resource: Resource::Topic(TopicId::new([7; 16])),
+        key: "retention.ms".to_owned(),
+        value: "-1".to_owned(),
+    };
+    let mut expected = vec![4, 0, 1];
+    expected.extend([7; 16]);
+    expected.extend(*b"\0\0\0\x0cretention.ms\0\0\0\x02-1");
+    assert_eq!(record.to_bytes(), expected);
+}
+
+#[test]
+fn a_key_is_never_shown() {
+    let record = Record::MemberKey(MemberKey([171; 32]));
+    assert!(!format!("{record:?}").contains("171"), "{record:?}");
+}
+
+#[test]
+fn what_a_newer_program_wrote_is_refused_and_named() {
+    assert_eq!(Record::decode(&[99, 0]), Err(DecodeError::UnknownKind(99)));
+    assert_eq!(Record::decode(&[0, 0]), Err(DecodeError::UnknownKind(0)));
+    let newer = DecodeError::NewerVersion { kind: 8, version: 1, known: 0 };
+    assert_eq!(Record::decode(&[8, 1, 0, 0]), Err(newer));
+    assert!(newer.to_string().contains("version 1"));
+}
+
+/// What a single broker wrote before there were clusters, and writes still.
+#[test]
+fn a_record_without_cluster_fields_keeps_the_bytes_of_the_first_version() {
+    let id = |id| BrokerId::new(id).unwrap();
+    let partition = PartitionRecord {
+        topic: TopicId::new([7; 16]),
+        index: PartitionIndex::new(3).unwrap(),
+        replicas: vec![id(1), id(2)],
+        in_sync: vec![id(1)],
+        leader: None,
+        leader_epoch: LeaderEpoch::new(4).unwrap(),
+        partition_epoch: 5,
+        eligible: vec![],
+        target: vec![],
+        adding: vec![],
+    };
+    let mut first = vec![2, 0];
+    first.extend([7; 16]);
+    first.extend([0, 0, 0, 3, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 1]);
+    first.extend([255, 255, 255, 255, 0, 0, 0, 4, 0, 0, 0, 5]);
+    let broker = BrokerRecord {
+        broker: id(1),
+        directory: [9; 16],
+        endpoints: vec![Endpoint { listener: "A".into(), host: "b".into(), port: 258 }],
+        rack: Some("r".into()),
+        epoch: 0,
+        state: BrokerState::Serving,
+        served: 0,
+    };
+    let mut second = vec![6, 0, 0, 0, 0, 1];
+    second.extend([9; 16]);
+    second.extend(*b"\0\0\0\x01\0\0\0\x01A\0\0\0\x01b\x01\x02\x01\0\0\0\x01r");
+
+    let fenced = BrokerRecord { state: BrokerState::Fenced, ..broker.clone() };
+    let moving = PartitionRecord { target: vec![id(2)], ..partition.clone() };
+    let cases =
+        [(Record::Partition(partition), first, 12), (Record::BrokerRegistered(broker), second, 9)];
+    for (record, bytes, added) in cases {
+        assert_eq!(record.to_bytes(), bytes);
+        // The same record in the later form would be a second form of it.
+        let mut later = [&bytes[..], &vec![0; added]].concat();
+        later[1] = 1;
+        if later[0] == 6 {
+            later[bytes.len() + 8] = 1;
+        }
+        assert_eq!(Record::decode(&later), Err(DecodeError::Invalid("version")));
+    }
+    for record in [Record::Partition(moving), Record::BrokerRegistered(fenced)] {
+        assert_eq!(record.to_bytes()[1], 1);
+    }
+}
+
+#[test]
+fn counts_are_compared_with_what_follows() {
+    // A broker record that announces two thousand million endpoints.
+    let mut bytes = vec![6, 0, 0, 0, 0, 1];
+    bytes.extend([1; 16]);
+    bytes.extend([0x7f, 0xff, 0xff, 0xff]);
+    assert_eq!(Record::decode(&bytes), Err(DecodeError::Truncated("endpoints")));
+    assert_eq!(
+        Record::decode(&vec![1; RECORD_BYTES_MAX + 1]),
+        Err(DecodeError::TooLong(RECORD_BYTES_MAX + 1))
+    );
+}
