@@ -16,6 +16,7 @@ use protocol::native::Encoder;
 use protocol::{ErrorCode, TopicPartition};
 use runtime::sync::{Notify, OneReceiver, OneSender, Semaphore, oneshot};
 use runtime::{Listener, Map, Mesh, MeshFull, ShardId, TaskClass, World};
+use state_machines::Now;
 use storage::{RecoveryReport, Store};
 
 use crate::cluster::link::Link;
@@ -222,6 +223,11 @@ impl Shard {
             link: RefCell::default(),
             registry: parts.registry,
         })
+    }
+
+    /// The current monotonic and wall-clock time, as the state machines take it.
+    pub(crate) fn now(&self) -> Now {
+        Now { at: self.world.now(), wall_ms: self.world.wall_ms() }
     }
 
     /// How many shards this broker has.
@@ -445,10 +451,4 @@ impl Shard {
             self.world.turn().await;
         }
     }
-}
-
-/// How many random lives of a state machine a test tries: `few`, or `many` with `CORELOG_LONG` in the environment.
-#[cfg(test)]
-pub(crate) fn lives(few: u64, many: u64) -> u64 {
-    if std::env::var_os("CORELOG_LONG").is_some() { many } else { few }
 }

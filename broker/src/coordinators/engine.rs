@@ -36,26 +36,12 @@ mod loader;
 pub(crate) mod timers;
 pub(crate) mod writer;
 
+pub(crate) use state_machines::Now;
+
 /// How long a partition that cannot be read is left alone before it is tried again.
 const LOAD_AGAIN: Duration = Duration::from_secs(5);
 /// How long a log that has lost records waits for an in-sync replica that has them to take over.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(60);
-
-/// What time it is on a shard.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Now {
-    /// For timeouts.
-    pub(crate) at: Nanos,
-    /// For records: milliseconds since 1970.
-    pub(crate) wall_ms: i64,
-}
-
-impl Now {
-    /// Of this moment.
-    pub(crate) fn of(shard: &Shard) -> Self {
-        Self { at: shard.world.now(), wall_ms: shard.world.wall_ms() }
-    }
-}
 
 /// All that one partition of an internal topic says, and what decides about it.
 ///
@@ -182,7 +168,7 @@ impl<M: Machine> Home<M> {
             let partition = self.partition.id.index;
             match loaded {
                 Ok(records) => {
-                    M::loaded(self, shard, Now::of(shard));
+                    M::loaded(self, shard, shard.now());
                     self.phase.set(Phase::Serving);
                     let time = shard.world.now().since(began);
                     tracing::debug!(topic = M::TOPIC, %partition, records, ?time, "partition loaded");

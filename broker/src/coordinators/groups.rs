@@ -11,19 +11,18 @@ use std::rc::Rc;
 
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::sync::OneReceiver;
+use state_machines::groups::{classic, consumer, share, streams};
 use storage::TransactionEnd;
 
 use crate::config::BrokerConfig;
 use crate::controller::topics::{self, InternalTopic};
-use crate::coordinators::engine::{self, Homes, Now};
+use crate::coordinators::engine::{self, Homes};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use home::{Group, GroupsOf, Home};
 use settings::Settings;
 
 mod admin;
-mod classic;
-mod consumer;
 mod consumers;
 mod expire;
 mod home;
@@ -33,11 +32,8 @@ mod migration;
 mod offsets;
 mod progress;
 pub(crate) mod settings;
-mod share;
 mod share_members;
-mod streams;
 mod streams_members;
-mod subscription;
 
 pub(crate) use admin::{Listed, Seen, delete, describe, describe_consumer, list};
 pub(crate) use consumer::{
@@ -147,7 +143,7 @@ fn find_or_make(shard: &Shard, home: &Home, id: &str) -> Result<(), ErrorCode> {
     if shard.groups.len() >= home.machine.settings.groups_max {
         return Err(ErrorCode::GroupMaxSizeReached);
     }
-    let group = Group::new(&home.machine.settings.rules, Now::of(shard));
+    let group = Group::new(&home.machine.settings.rules, shard.now());
     home.machine.groups.borrow_mut().insert(Rc::from(id), group);
     Ok(())
 }

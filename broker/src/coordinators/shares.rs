@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!            heartbeats                         groups: who is a member, and which partitions it reads
-//! member ─┤                                       (coordinators/groups/share.rs, as for any group)
+//! member ─┤                                       (state-machines/src/groups/share.rs, as for any group)
 //!            ShareFetch, ShareAcknowledge       sessions ─▶ SharePartition, on the core that leads the partition
 //!                                                             │ window: who has which records (pure)
 //!                                                             ▼ what must survive, one write at a time
@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{ShardId, TaskClass};
+use state_machines::shares::window;
 
 use crate::config::BrokerConfig;
 use crate::controller::topics::{self, InternalTopic};
@@ -43,7 +44,6 @@ mod records;
 mod sessions;
 mod settings;
 pub(crate) mod states;
-mod window;
 
 pub(crate) use ask::{Acks, Outcome, acknowledge, leave, lose, turn};
 pub(crate) use exchange::{Exchanged, exchange};

@@ -14,6 +14,7 @@
 use std::rc::Rc;
 
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use state_machines::transactions::transaction;
 
 use crate::config::BrokerConfig;
 use crate::controller::topics::{self, InternalTopic};
@@ -30,7 +31,6 @@ mod join;
 mod markers;
 mod open;
 pub(crate) mod settings;
-mod transaction;
 
 pub(crate) use ask::{Listed, add, describe, end, init, list, verify};
 pub(crate) use join::{Batch, belongs, join};

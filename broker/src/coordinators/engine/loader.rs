@@ -48,7 +48,7 @@ pub(super) async fn load(
         for slice in &read.slices {
             bytes.extend_from_slice(slice);
         }
-        let now = Now::of(shard);
+        let now = shard.now();
         let mut rest = bytes.as_slice();
         let mut next = from;
         while !rest.is_empty() {

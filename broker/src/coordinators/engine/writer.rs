@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
-use protocol::wire::EncodeError;
 use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 use runtime::sync::Notify;
 use storage::TransactionEnd;
@@ -19,6 +18,8 @@ use storage::TransactionEnd;
 use crate::partitions::append::{Appending, until_committed};
 use crate::partitions::partition::{Acks, Author};
 use crate::shard::Shard;
+
+pub(crate) use state_machines::{Key, Records};
 
 /// A batch that has so many bytes takes no further entries.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -29,71 +30,6 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// How long the other replicas may take, as in Kafka (`offsets.commit.timeout.ms`).
 const COMMIT_MS_MAX: i32 = 5_000;
-
-/// The key of a record: what it is about.
-pub(crate) trait Key {
-    /// Writes its bytes.
-    ///
-    /// # Errors
-    /// A name is longer than a record can carry.
-    fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError>;
-}
-
-/// Records that belong together, in one batch.
-#[derive(Debug, Default)]
-pub(crate) struct Records {
-    bytes: Vec<u8>,
-    /// Where each key ends, and each value if there is one.
-    ends: Vec<(usize, Option<usize>)>,
-}
-
-impl Records {
-    /// Adds a record: its key, and what writes its value; without a value it is a tombstone.
-    ///
-    /// # Errors
-    /// A name is longer than a record can carry.
-    pub(crate) fn add(
-        &mut self,
-        key: &impl Key,
-        value: Option<impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>>,
-    ) -> Result<(), EncodeError> {
-        key.encode(&mut self.bytes)?;
-        let key_end = self.bytes.len();
-        let value_end = match value {
-            Some(write) => {
-                write(&mut self.bytes)?;
-                Some(self.bytes.len())
-            }
-            None => None,
-        };
-        self.ends.push((key_end, value_end));
-        Ok(())
-    }
-
-    /// Adds a tombstone: earlier records of this key count no more.
-    ///
-    /// # Errors
-    /// A name is longer than a record can carry.
-    pub(crate) fn tombstone(&mut self, key: &impl Key) -> Result<(), EncodeError> {
-        self.add(key, None::<fn(&mut Vec<u8>) -> Result<(), EncodeError>>)
-    }
-
-    /// Whether there is nothing to write.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.ends.is_empty()
-    }
-
-    /// Every key, and its value if there is one.
-    pub(crate) fn each(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let mut from = 0;
-        self.ends.iter().map(move |(key_end, value_end)| {
-            let key = &self.bytes[from..*key_end];
-            let value = value_end.map(|end| &self.bytes[*key_end..end]);
-            from = value_end.unwrap_or(*key_end);
-            (key, value)
-        })
-    }
-}
 
 /// In whose name something is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,7 +79,7 @@ impl<T> Writer<T> {
         if self.waiting_bytes.get() > WAITING_BYTES_MAX {
             return Err((ErrorCode::CoordinatorNotAvailable, then));
         }
-        self.waiting_bytes.set(self.waiting_bytes.get() + records.bytes.len());
+        self.waiting_bytes.set(self.waiting_bytes.get() + records.size());
         self.waiting.borrow_mut().push_back(Entry { kind, records, then });
         self.changed.notify_all();
         Ok(())
@@ -194,7 +130,7 @@ impl<T> Writer<T> {
         while bytes < BATCH_BYTES
             && let Some(next) = waiting.front()
         {
-            let size = next.records.bytes.len();
+            let size = next.records.size();
             let joins = batch.first().is_none_or(|first| first.kind == next.kind);
             if !joins || !batch.is_empty() && size > ALONE_BYTES {
                 break;
@@ -274,14 +210,28 @@ const fn told(code: ErrorCode) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
+    use protocol::wire::EncodeError;
+
     use super::*;
 
+    /// A key of this many zero bytes.
+    struct ZeroKey(usize);
+
+    impl Key for ZeroKey {
+        fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
+            into.resize(into.len() + self.0, 0);
+            Ok(())
+        }
+    }
+
     fn records(bytes: usize) -> Records {
-        Records { bytes: vec![0; bytes], ends: vec![(bytes, None)] }
+        let mut records = Records::default();
+        records.tombstone(&ZeroKey(bytes)).unwrap();
+        records
     }
 
     fn sizes(writer: &Writer<()>) -> Vec<Vec<usize>> {
-        let batch = || writer.next_batch().iter().map(|entry| entry.records.bytes.len()).collect();
+        let batch = || writer.next_batch().iter().map(|entry| entry.records.size()).collect();
         std::iter::repeat_with(batch).take_while(|batch: &Vec<usize>| !batch.is_empty()).collect()
     }
 
@@ -325,29 +275,5 @@ mod tests {
         assert_eq!(put(1), Err(ErrorCode::CoordinatorNotAvailable));
         writer.close();
         assert_eq!(put(1), Err(ErrorCode::NotCoordinator));
-    }
-
-    #[test]
-    fn records_come_out_as_they_went_in() {
-        struct Name(&'static [u8]);
-        impl Key for Name {
-            fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
-                into.extend_from_slice(self.0);
-                Ok(())
-            }
-        }
-        let mut records = Records::default();
-        records
-            .add(
-                &Name(b"g"),
-                Some(|into: &mut Vec<u8>| {
-                    into.extend_from_slice(b"value");
-                    Ok(())
-                }),
-            )
-            .expect("a short name");
-        records.tombstone(&Name(b"h")).expect("a short name");
-        let expected = [(b"g".as_slice(), Some(b"value".as_slice())), (b"h", None)];
-        assert_eq!(records.each().collect::<Vec<_>>(), expected);
     }
 }

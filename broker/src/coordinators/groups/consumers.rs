@@ -147,24 +147,3 @@ impl Topics for Described<'_> {
         });
     }
 }
-
-impl Topics for Image {
-    fn version(&self) -> i64 {
-        Image::version(self).get()
-    }
-
-    fn find(&self, name: &str) -> Option<(TopicId, u32)> {
-        let topic = self.topic_by_name(name)?;
-        Some((topic.id, u32::try_from(topic.partitions.len()).ok()?))
-    }
-
-    fn name(&self, id: TopicId) -> Option<Rc<str>> {
-        self.topic(id).map(|topic| Rc::clone(&topic.name))
-    }
-
-    fn each(&self, visit: &mut dyn FnMut(&Rc<str>)) {
-        for topic in self.topics() {
-            visit(&topic.name);
-        }
-    }
-}

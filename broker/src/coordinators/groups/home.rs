@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use protocol::ErrorCode;
 use protocol::kafka::group_log::GroupKey;
-use protocol::wire::EncodeError;
 use runtime::sync::{OneReceiver, OneSender, oneshot};
 use runtime::{Map, Nanos};
 use storage::TransactionEnd;
@@ -24,7 +23,7 @@ use super::streams::{self, Streams};
 use super::{expire, load, migration};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::engine::writer::Kind as Author;
-use crate::coordinators::engine::writer::{self, Records};
+use crate::coordinators::engine::writer::Records;
 use crate::coordinators::engine::{self, Homes, Machine, Now};
 use crate::shard::Shard;
 use crate::shard::quota::{self, Quota};
@@ -47,12 +46,6 @@ pub(crate) enum Then {
     Written { group: Rc<str>, write: u64 },
     /// The group is gone, and these offsets with it.
     Removed { group: Rc<str>, places: Vec<Place>, done: Option<Done> },
-}
-
-impl writer::Key for GroupKey<'_> {
-    fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
-        GroupKey::encode(self, into)
-    }
 }
 
 /// What is known of a group: how far it has read, and who is in it.
@@ -298,7 +291,7 @@ impl Home {
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
         let (id, given) = self.with_group(id, |group| match &mut group.kind {
-            Kind::Classic(classic) => Some(work(classic, Now::of(shard), &mut actions)),
+            Kind::Classic(classic) => Some(work(classic, shard.now(), &mut actions)),
             Kind::Consumer(_) | Kind::Share(_) | Kind::Streams(_) => None,
         })?;
         self.act(shard, &id, actions);
@@ -317,7 +310,7 @@ impl Home {
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
         let (id, given) = self.with_group(id, |group| match &mut group.kind {
-            Kind::Consumer(consumer) => Some(work(consumer, Now::of(shard), &mut actions)),
+            Kind::Consumer(consumer) => Some(work(consumer, shard.now(), &mut actions)),
             Kind::Classic(_) | Kind::Share(_) | Kind::Streams(_) => None,
         })?;
         self.carry_out(shard, &id, actions);
@@ -337,7 +330,7 @@ impl Home {
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
         let (id, given) = self.with_group(id, |group| match &mut group.kind {
-            Kind::Share(share) => Some(work(share, Now::of(shard), &mut actions)),
+            Kind::Share(share) => Some(work(share, shard.now(), &mut actions)),
             Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_) => None,
         })?;
         self.carry_out(shard, &id, actions);
@@ -356,7 +349,7 @@ impl Home {
     ) -> Result<T, ErrorCode> {
         let mut actions = Vec::new();
         let (id, given) = self.with_group(id, |group| match &mut group.kind {
-            Kind::Streams(streams) => Some(work(streams, Now::of(shard), &mut actions)),
+            Kind::Streams(streams) => Some(work(streams, shard.now(), &mut actions)),
             Kind::Classic(_) | Kind::Consumer(_) | Kind::Share(_) => None,
         })?;
         self.carry_out(shard, &id, actions);
@@ -494,7 +487,7 @@ impl Home {
                     changes.iter().for_each(|(place, _)| group.offsets.arrived(place));
                 }
                 if outcome.is_ok() {
-                    self.machine.set_pending(producer, &group, changes, Now::of(shard));
+                    self.machine.set_pending(producer, &group, changes, shard.now());
                 }
                 // The caller is gone; drop the reply.
                 let _heard = done.send(outcome);
@@ -520,7 +513,7 @@ impl Home {
         let mut groups = self.machine.groups.borrow_mut();
         let group = groups
             .entry(Rc::clone(id))
-            .or_insert_with(|| Group::new(&self.machine.settings.rules, Now::of(shard)));
+            .or_insert_with(|| Group::new(&self.machine.settings.rules, shard.now()));
         for (topic, partition, committed) in changes {
             group.offsets.set(&topic, partition, committed);
         }

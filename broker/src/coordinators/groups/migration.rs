@@ -11,7 +11,6 @@ use super::find_or_make;
 use super::home::Then;
 use super::home::{Group, Home, Kind};
 use super::streams::Streams;
-use crate::coordinators::engine::Now;
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
 
@@ -62,7 +61,7 @@ pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), 
             Kind::Share(_) | Kind::Streams(_) => return Err(NO_CONSUMERS),
         };
         let new = if classic.is_idle() {
-            Consumer::new(Rc::clone(&id), rules, group.recorded, Now::of(shard))
+            Consumer::new(Rc::clone(&id), rules, group.recorded, shard.now())
         } else {
             let moving = classic.moving().filter(|_| home.machine.settings.migration.upgrade);
             let moving = moving.ok_or(NO_UPGRADE)?;
@@ -71,7 +70,7 @@ pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), 
             }
             let (image, members) = (shard.view.image(), moving.members.len());
             let id = Rc::clone(&id);
-            let new = Consumer::of_classic(id, rules, moving, image.as_ref(), Now::of(shard));
+            let new = Consumer::of_classic(id, rules, moving, image.as_ref(), shard.now());
             let new = new.ok_or(NO_UPGRADE)?;
             classic.dissolve(&mut told);
             tracing::info!(members, "a group goes over to the consumer protocol");
@@ -113,7 +112,7 @@ pub(super) fn make_streams(shard: &Shard, home: &Home, id: &str) -> Result<(), R
                 });
             }
         }
-        *kind = Kind::Streams(Box::new(Streams::new(Rc::from(id), Now::of(shard))));
+        *kind = Kind::Streams(Box::new(Streams::new(Rc::from(id), shard.now())));
     }
     take_back(shard, home, id, lines);
     Ok(())
@@ -154,7 +153,7 @@ pub(super) fn make_classic(shard: &Shard, home: &Home, id: &str) -> Result<(), E
         }
         *kind = Kind::Classic(Box::new(Classic::new(
             Rc::clone(&home.machine.settings.rules),
-            Now::of(shard),
+            shard.now(),
         )));
     }
     take_back(shard, home, id, lines);
@@ -177,7 +176,7 @@ pub(super) fn downgrade_if_due(shard: &Shard, home: &Home, id: &Rc<str>) {
         let moving = consumer.moving(shard.view.image().as_ref());
         let members = moving.members.len();
         let rules = Rc::clone(&home.machine.settings.rules);
-        let (classic, write, value) = Classic::of_moving(rules, moving, Now::of(shard));
+        let (classic, write, value) = Classic::of_moving(rules, moving, shard.now());
         let put = |into: &mut Vec<u8>| {
             into.extend_from_slice(&value);
             Ok(())

@@ -20,7 +20,6 @@ use super::records;
 use super::sessions::Who;
 use super::states::Key;
 use super::window::{Acquired, Ask, Batch, Window};
-use crate::coordinators::engine::Now;
 use crate::partitions::answer::Piece;
 use crate::partitions::read::patience::Patience;
 use crate::partitions::read::until_news;
@@ -334,7 +333,7 @@ async fn take(
         let mut lies = Vec::new();
         let mut judge = Judge { aborted: &found.aborted, open: Vec::new() };
         let walk = Walk::new(&found.pieces);
-        let (now, rules) = (Now::of(shard), &settings.rules);
+        let (now, rules) = (shard.now(), &settings.rules);
         let mut opened = Vec::new();
         let acquired = if settings.looks_into_records() {
             lies.extend(walk);

@@ -140,7 +140,7 @@ async fn answered(
     let (asker, answer) = home.await_answer();
     let mut fresh = None;
     loop {
-        let now = Now::of(shard);
+        let now = shard.now();
         let asked = home.with(shard, id, |it, out| ask(it, now, asker, fresh, out));
         match asked {
             Some(Ok(())) => break,

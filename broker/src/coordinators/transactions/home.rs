@@ -153,7 +153,7 @@ impl Machine for TransactionsOf {
     }
 
     fn settle(home: &Home, shard: &Shard, then: Then, outcome: Result<(), ErrorCode>) {
-        let now = Now::of(shard);
+        let now = shard.now();
         match then {
             Then::Forgotten(id) if outcome.is_ok() => {
                 home.machine.ids.borrow_mut().remove(&id);
@@ -176,7 +176,7 @@ impl Machine for TransactionsOf {
         let (home, there, id) = (Rc::clone(home), Rc::clone(shard), Rc::clone(id));
         shard.world.spawn(TaskClass::Serve, async move {
             let fresh = there.producer_ids.next(&there).await;
-            let now = Now::of(&there);
+            let now = there.now();
             match fresh {
                 // It has what it needs.
                 Ok(fresh) => drop(home.tick(&there, &id, Some(fresh.get()))),
@@ -262,7 +262,7 @@ impl Home {
                 settled.notify_all();
             }
             if let Some(due_ms) = entry.transaction.due_ms() {
-                let now = Now::of(shard);
+                let now = shard.now();
                 let left = u64::try_from(due_ms.saturating_sub(now.wall_ms)).unwrap_or(0);
                 let at = now.at + Duration::from_millis(left);
                 self.set_timer(&id, &mut entry.timer, at);
@@ -300,7 +300,7 @@ impl Home {
 
     /// Has the machine of an id look at the time.
     fn tick(&self, shard: &Shard, id: &Rc<str>, fresh: Option<i64>) -> Result<(), NeedsId> {
-        let now = Now::of(shard);
+        let now = shard.now();
         let ticked = self.with(shard, id, |it, out| it.tick(now, fresh, out));
         if ticked.transpose()?.unwrap_or(false) {
             tracing::info!(%id, "aborting a transaction that timed out");

@@ -14,7 +14,6 @@ use storage::TransactionEnd;
 
 use super::home::Home;
 use super::transaction::{EPOCH_EACH, Marks, Place};
-use crate::coordinators::engine::Now;
 use crate::coordinators::groups;
 use crate::partitions::append::until_committed;
 use crate::partitions::scatter;
@@ -63,7 +62,7 @@ pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, mark
             }
         }
         // An id is not forgotten while it waits for markers.
-        let _there = home.with(shard, id, |it, out| it.marked(Now::of(shard), &done, out));
+        let _there = home.with(shard, id, |it, out| it.marked(shard.now(), &done, out));
         if again.is_empty() {
             return;
         }

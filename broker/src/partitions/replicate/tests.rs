@@ -7,7 +7,6 @@ use metadata::control::Lost;
 
 use self::check::Witness;
 use self::cluster::{Cluster, Role};
-use crate::shard::lives;
 
 mod check;
 mod cluster;
@@ -81,7 +80,8 @@ const SOMETIMES: [&str; 18] = [
 fn schedules() -> u64 {
     match std::env::var("CORELOG_SCHEDULES") {
         Ok(text) => text.parse().expect("CORELOG_SCHEDULES is a number"),
-        Err(_) => lives(1_000, 1_000_000),
+        Err(_) if std::env::var_os("CORELOG_LONG").is_some() => 1_000_000,
+        Err(_) => 1_000,
     }
 }
 

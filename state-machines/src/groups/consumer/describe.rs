@@ -1,0 +1,70 @@
+//! A group as administrators see it.
+
+use std::rc::Rc;
+
+use super::member::Member;
+use super::{Assignor, Consumer, Partitions, State};
+
+/// A group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Described {
+    pub state: &'static str,
+    pub epoch: i32,
+    pub target_epoch: i32,
+    pub assignor: &'static str,
+    pub members: Vec<DescribedMember>,
+}
+
+/// One of its members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DescribedMember {
+    pub id: String,
+    pub instance_id: Option<String>,
+    pub rack_id: Option<String>,
+    pub epoch: i32,
+    pub client_id: String,
+    pub client_host: String,
+    pub names: Vec<String>,
+    pub expression: Option<String>,
+    pub assigned: Partitions,
+    pub target: Partitions,
+    /// It speaks the classic protocol.
+    pub is_classic: bool,
+}
+
+impl Consumer {
+    /// The group and its members.
+    pub fn describe(&self) -> Described {
+        let text = |text: &Option<Rc<str>>| text.as_deref().map(str::to_owned);
+        let member = |(id, member): (&Rc<str>, &Member)| DescribedMember {
+            id: id.as_ref().to_owned(),
+            instance_id: text(&member.instance_id),
+            rack_id: text(&member.rack_id),
+            epoch: member.epoch,
+            client_id: member.client_id.as_ref().to_owned(),
+            client_host: member.client_host.as_ref().to_owned(),
+            names: member.names.iter().map(|name| name.as_ref().to_owned()).collect(),
+            expression: text(&member.expression),
+            assigned: member.assigned.clone(),
+            target: member.target.clone(),
+            is_classic: member.classic.is_some(),
+        };
+        Described {
+            state: self.state().name(),
+            epoch: self.epoch,
+            target_epoch: self.target_epoch,
+            assignor: match self.state() {
+                State::Empty => self.rules.assignors.first().map_or("", |one| one.name()),
+                _ => self.assignor().name(),
+            },
+            members: self.members.iter().map(member).collect(),
+        }
+    }
+}
+
+impl Assignor {
+    /// The assignors that a list names.
+    pub fn list(names: &str) -> Vec<Self> {
+        names.split(',').filter_map(|name| Self::new(name.trim())).collect()
+    }
+}

@@ -1,0 +1,369 @@
+//! A share group's members as a value: who is in it, and which partitions each of them reads (KIP-932).
+//!
+//! Any number of members may read a partition, so nobody has to give one up before another gets it: what a member is told
+//! counts at once. Members are not written down either. After a restart, or with another home, they are unknown; they join
+//! again by themselves with their next heartbeat, and what they have in flight stays theirs. What is written is that the group
+//! exists, and of which topics it has read.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use protocol::kafka::group_log::{
+    GroupKey, GroupValue, ShareGroupMetadataValue, ShareGroupStatePartitionMetadataValue,
+    ShareTopicPartitions,
+};
+use protocol::reader::DecodeError;
+use protocol::wire::EncodeError;
+use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
+use runtime::Nanos;
+
+use super::classic::Asker;
+use super::consumer::{Action, LEAVE, Partitions, Refusal, Reply, Told, Topics};
+use crate::{Now, Records};
+
+mod assign;
+
+/// A heartbeat. What is `None` has not changed.
+#[derive(Debug, Clone)]
+pub struct ShareBeat {
+    pub member_id: Rc<str>,
+    pub epoch: i32,
+    pub rack_id: Option<Rc<str>>,
+    pub client_id: Rc<str>,
+    pub client_host: Rc<str>,
+    pub names: Option<Vec<Rc<str>>>,
+    /// A member that is silent for longer is dead.
+    pub session: Duration,
+    /// How often members shall be heard from.
+    pub interval: Duration,
+    /// How many members the group may have.
+    pub size_max: usize,
+}
+
+#[derive(Debug)]
+struct Member {
+    rack_id: Option<Rc<str>>,
+    client_id: Rc<str>,
+    client_host: Rc<str>,
+    names: Vec<Rc<str>>,
+    /// Who came earlier keeps more of what it has when others come.
+    joined: u64,
+    epoch: i32,
+    /// The answer with the newer one may have been lost.
+    previous_epoch: i32,
+    assigned: Partitions,
+    deadline: Nanos,
+}
+
+/// A member as it is described.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharePerson {
+    pub id: String,
+    pub rack_id: Option<String>,
+    pub epoch: i32,
+    pub client_id: String,
+    pub client_host: String,
+    pub names: Vec<String>,
+    pub assigned: Partitions,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct ShareGroup {
+    id: Rc<str>,
+    /// Rises with every change of members, subscriptions or topics.
+    epoch: i32,
+    members: BTreeMap<Rc<str>, Member>,
+    joined: u64,
+    /// The version of the metadata for which the partitions were shared out.
+    seen: Option<i64>,
+    /// The topics of which the group has read, and how many partitions they had.
+    read: BTreeMap<TopicId, (Rc<str>, u32)>,
+    /// What is known above is not written yet.
+    unwritten: bool,
+    /// Writes so far.
+    writes: u64,
+    /// Answers that wait for a write.
+    waiting: Vec<(u64, Asker, Told)>,
+    wake_at: Nanos,
+}
+
+impl ShareGroup {
+    /// A group that nobody has heard of.
+    pub fn new(id: Rc<str>) -> Self {
+        Self {
+            id,
+            epoch: 0,
+            members: BTreeMap::new(),
+            joined: 0,
+            seen: None,
+            read: BTreeMap::new(),
+            unwritten: true,
+            writes: 0,
+            waiting: Vec::new(),
+            wake_at: Nanos::MAX,
+        }
+    }
+
+    /// A member joins, lives, tells what has changed, or goes.
+    pub fn heartbeat(
+        &mut self,
+        now: Now,
+        asker: Asker,
+        beat: ShareBeat,
+        topics: &dyn Topics,
+        out: &mut Vec<Action>,
+    ) {
+        let told = match beat.epoch {
+            LEAVE => self.leave(&beat.member_id, topics),
+            _ => self.live(now, beat, topics),
+        };
+        let told = told.unwrap_or_else(Told::refused);
+        if told.code != ErrorCode::None || !self.unwritten && self.waiting.is_empty() {
+            out.push(Action::Tell(asker, Reply::Told(told)));
+            return;
+        }
+        if self.unwritten {
+            self.unwritten = false;
+            self.writes += 1;
+            out.push(Action::Write(self.writes, self.lines()));
+        }
+        self.waiting.push((self.writes, asker, told));
+    }
+
+    fn leave(&mut self, member: &Rc<str>, topics: &dyn Topics) -> Result<Told, Refusal> {
+        self.members.remove(member).ok_or(ErrorCode::UnknownMemberId)?;
+        self.share_out(topics);
+        Ok(Told {
+            code: ErrorCode::None,
+            message: None,
+            member_id: member.as_ref().to_owned(),
+            epoch: LEAVE,
+            interval: Duration::ZERO,
+            assignment: None,
+        })
+    }
+
+    fn live(&mut self, now: Now, beat: ShareBeat, topics: &dyn Topics) -> Result<Told, Refusal> {
+        let id = Rc::clone(&beat.member_id);
+        let joins = beat.epoch == 0;
+        if joins && !self.members.contains_key(&id) && self.members.len() >= beat.size_max {
+            return Err(Refusal {
+                code: ErrorCode::GroupMaxSizeReached,
+                message: "The share group has reached its maximum capacity.",
+            });
+        }
+        if joins {
+            self.joined += 1;
+            let joined = self.joined;
+            let fresh = || Member {
+                rack_id: None,
+                client_id: Rc::clone(&beat.client_id),
+                client_host: Rc::clone(&beat.client_host),
+                names: Vec::new(),
+                joined,
+                epoch: 0,
+                previous_epoch: 0,
+                assigned: Partitions::new(),
+                deadline: Nanos::MAX,
+            };
+            self.members.entry(Rc::clone(&id)).or_insert_with(fresh);
+        }
+        let member = self.members.get_mut(&id).ok_or(ErrorCode::UnknownMemberId)?;
+        if !joins && beat.epoch != member.epoch && beat.epoch != member.previous_epoch {
+            return Err(Refusal {
+                code: ErrorCode::FencedMemberEpoch,
+                message: "The share group member epoch does not match.",
+            });
+        }
+        // Who has not heard of its epoch has not heard of its partitions, either.
+        let mut must_tell = joins || beat.epoch != member.epoch;
+        member.deadline = now.at + beat.session;
+        self.wake_at = self.wake_at.min(member.deadline);
+        member.rack_id = beat.rack_id.or(member.rack_id.take());
+        let mut changed = joins && member.epoch == 0;
+        if let Some(mut names) = beat.names {
+            names.sort_unstable();
+            names.dedup();
+            changed |= names != member.names;
+            member.names = names;
+        }
+        if changed || self.seen != Some(topics.version()) {
+            self.share_out(topics);
+        }
+        let epoch = self.epoch;
+        let member = self.members.get_mut(&id).ok_or(ErrorCode::UnknownMemberId)?;
+        if member.epoch != epoch {
+            member.previous_epoch = member.epoch;
+            member.epoch = epoch;
+            must_tell = true;
+        }
+        Ok(Told {
+            code: ErrorCode::None,
+            message: None,
+            member_id: id.as_ref().to_owned(),
+            epoch,
+            interval: beat.interval,
+            assignment: must_tell.then(|| member.assigned.clone()),
+        })
+    }
+
+    /// Works out who reads what; a new epoch begins if that changes anything.
+    fn share_out(&mut self, topics: &dyn Topics) {
+        self.seen = Some(topics.version());
+        let mut members: Vec<(&Rc<str>, &mut Member)> = self.members.iter_mut().collect();
+        members.sort_by_key(|(_, member)| member.joined);
+        let names = members.iter().map(|(_, member)| member.names.as_slice());
+        let mut shares = assign::assign(&names.collect::<Vec<_>>(), topics).into_iter();
+        let mut changed = members.is_empty();
+        for (_, member) in members {
+            let share = shares.next().unwrap_or_default();
+            changed |= member.assigned != share || member.epoch == 0;
+            member.assigned = share;
+        }
+        self.epoch += i32::from(changed);
+        let wanted = self.members.values().flat_map(|member| &member.names);
+        for name in wanted {
+            if let Some((id, partitions)) = topics.find(name)
+                && self.read.get(&id).is_none_or(|(_, known)| *known < partitions)
+            {
+                self.read.insert(id, (Rc::clone(name), partitions));
+                self.unwritten = true;
+            }
+        }
+    }
+
+    /// Members that were silent for too long are gone.
+    pub fn tick(&mut self, now: Now, topics: &dyn Topics) {
+        let before = self.members.len();
+        self.members.retain(|_, member| member.deadline > now.at);
+        if self.members.len() < before {
+            self.share_out(topics);
+        }
+        let deadlines = self.members.values().map(|member| member.deadline);
+        self.wake_at = deadlines.min().unwrap_or(Nanos::MAX);
+    }
+
+    /// What became of a write.
+    pub fn written(&mut self, write: u64, outcome: Result<(), ErrorCode>, out: &mut Vec<Action>) {
+        self.unwritten |= outcome.is_err();
+        let told = self.waiting.extract_if(.., |(wanted, ..)| *wanted <= write);
+        for (_, asker, told) in told {
+            let told = match outcome {
+                Ok(()) => told,
+                Err(code) => Told::refused(code.into()),
+            };
+            out.push(Action::Tell(asker, Reply::Told(told)));
+        }
+    }
+
+    /// Whether nobody is in it or waits for the disk.
+    pub fn is_idle(&self) -> bool {
+        self.members.is_empty() && self.waiting.is_empty()
+    }
+
+    /// When [`Self::tick`] has something to do.
+    pub const fn wake_at(&self) -> Nanos {
+        self.wake_at
+    }
+
+    /// Kafka's word for where it stands.
+    pub fn state(&self) -> &'static str {
+        if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    /// Its epoch and its members.
+    pub fn describe(&self) -> (i32, Vec<SharePerson>) {
+        let text = |text: &Rc<str>| text.as_ref().to_owned();
+        let one = |(id, member): (&Rc<str>, &Member)| SharePerson {
+            id: text(id),
+            rack_id: member.rack_id.as_ref().map(text),
+            epoch: member.epoch,
+            client_id: text(&member.client_id),
+            client_host: text(&member.client_host),
+            names: member.names.iter().map(text).collect(),
+            assigned: member.assigned.clone(),
+        };
+        (self.epoch, self.members.iter().map(one).collect())
+    }
+
+    /// Whether a member reads a topic.
+    pub fn is_subscribed(&self, topic: &str) -> bool {
+        self.members.values().any(|member| member.names.iter().any(|name| **name == *topic))
+    }
+
+    /// The partitions of which the group has read.
+    pub fn places(&self) -> Vec<TopicPartition> {
+        let all = self.read.iter().flat_map(|(topic, (_, partitions))| {
+            let indexes = (0..*partitions).filter_map(|index| i32::try_from(index).ok());
+            let indexes = indexes.filter_map(PartitionIndex::new);
+            indexes.map(|index| TopicPartition { topic: *topic, index })
+        });
+        all.collect()
+    }
+
+    /// The group has read of these topics as well, or has never read of one.
+    pub fn set_read(&mut self, id: TopicId, topic: Option<(Rc<str>, u32)>) -> Records {
+        match topic {
+            Some(topic) => self.read.insert(id, topic),
+            None => self.read.remove(&id),
+        };
+        self.lines()
+    }
+
+    fn lines(&self) -> Records {
+        let mut lines = Records::default();
+        let value = ShareGroupMetadataValue { epoch: self.epoch, metadata_hash: 0 };
+        let initialized = self.read.iter().map(|(id, (name, partitions))| ShareTopicPartitions {
+            topic_id: *id,
+            topic_name: name,
+            partitions: (0..*partitions).filter_map(|index| i32::try_from(index).ok()).collect(),
+        });
+        let read = ShareGroupStatePartitionMetadataValue {
+            initialized_topics: initialized.collect(),
+            ..ShareGroupStatePartitionMetadataValue::default()
+        };
+        let put = |into: &mut Vec<u8>| value.write(into);
+        let group = self.id.as_ref();
+        let added = lines.add(&GroupKey::ShareGroup { group }, Some(put)).and_then(|()| {
+            let put = |into: &mut Vec<u8>| read.write(into);
+            lines.add(&GroupKey::SharePartitions { group }, Some(put))
+        });
+        added.expect("names came from a request and fit a record");
+        lines
+    }
+
+    /// Takes back what the log has of it.
+    ///
+    /// # Errors
+    /// A name is longer than a record can carry; but then none was written.
+    pub fn take_back(&self, lines: &mut Records) -> Result<(), EncodeError> {
+        lines.tombstone(&GroupKey::SharePartitions { group: &self.id })?;
+        lines.tombstone(&GroupKey::ShareGroup { group: &self.id })
+    }
+
+    /// Takes in one record of the log.
+    ///
+    /// # Errors
+    /// The value is not what its key says.
+    pub fn replay(&mut self, about: GroupKey<'_>, value: &[u8]) -> Result<(), DecodeError> {
+        self.unwritten = false;
+        if matches!(about, GroupKey::ShareGroup { .. }) {
+            self.epoch = ShareGroupMetadataValue::read(value)?.epoch;
+            return Ok(());
+        }
+        let read = ShareGroupStatePartitionMetadataValue::read(value)?;
+        let topics = read.initialized_topics.iter();
+        self.read = topics
+            .map(|topic| {
+                let partitions = u32::try_from(topic.partitions.len()).unwrap_or(0);
+                (topic.topic_id, (Rc::from(topic.topic_name), partitions))
+            })
+            .collect();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

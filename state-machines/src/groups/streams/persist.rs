@@ -1,0 +1,315 @@
+//! A group as records of `__consumer_offsets`, and back.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::kafka::group_log::{
+    CurrentTasks, GroupKey, GroupValue, StreamsGroupCurrentMemberAssignmentValue,
+    StreamsGroupMemberMetadataValue, StreamsGroupMetadataValue,
+    StreamsGroupTargetAssignmentMemberValue, StreamsGroupTargetAssignmentMetadataValue, StreamsKey,
+};
+use protocol::kafka::streams_group_heartbeat::{KeyValue, StreamsEndpoint};
+use protocol::reader::DecodeError;
+use protocol::wire::EncodeError;
+
+use super::member::{Member, Profile};
+use super::tasks::{Task, TaskSet, Tasks, by_part, from_ids, to_ids};
+use super::{Now, Streams, Topology};
+use crate::Records;
+
+const NAMES_FIT: &str = "names came from a request and fit a record";
+
+/// The setting by which tasks are shared out, as records name it.
+const COPIES: &str = "num.standby.replicas";
+
+/// A record of the group.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Line {
+    Topology,
+    Member(Arc<str>),
+    Group,
+    TargetMember(Arc<str>),
+    Target,
+    CurrentMember(Arc<str>),
+}
+
+impl Line {
+    /// All records of one member.
+    pub(super) fn of_member(id: &Arc<str>) -> [Self; 3] {
+        let id = || Arc::clone(id);
+        [Self::Member(id()), Self::TargetMember(id()), Self::CurrentMember(id())]
+    }
+
+    fn about(&self) -> StreamsKey<'_> {
+        match self {
+            Self::Topology => StreamsKey::Topology,
+            Self::Member(id) => StreamsKey::Member(id),
+            Self::Group => StreamsKey::Group,
+            Self::TargetMember(id) => StreamsKey::TargetMember(id),
+            Self::Target => StreamsKey::Target,
+            Self::CurrentMember(id) => StreamsKey::CurrentMember(id),
+        }
+    }
+}
+
+impl Streams {
+    /// These records as they must be now; of a member that is gone they are taken back.
+    pub(super) fn records(&self, lines: &BTreeSet<Line>) -> Records {
+        let mut records = Records::default();
+        for line in lines {
+            self.add(&mut records, line).expect(NAMES_FIT);
+        }
+        records
+    }
+
+    fn add(&self, records: &mut Records, line: &Line) -> Result<(), EncodeError> {
+        let key = GroupKey::Streams { group: &self.id, about: line.about() };
+        let member = match line {
+            Line::Member(id) | Line::TargetMember(id) | Line::CurrentMember(id) => {
+                let Some(member) = self.members.get(id) else { return records.tombstone(&key) };
+                member
+            }
+            Line::Topology => {
+                let Some(topology) = &self.topology else { return records.tombstone(&key) };
+                let put = |into: &mut Vec<u8>| {
+                    into.extend_from_slice(&topology.bytes);
+                    Ok(())
+                };
+                return records.add(&key, Some(put));
+            }
+            Line::Group => {
+                let copies = self.copies.to_string();
+                let ready = self.topology.as_ref().filter(|_| self.layout.is_ready());
+                let value = StreamsGroupMetadataValue {
+                    epoch: self.epoch,
+                    metadata_hash: self.fingerprint,
+                    validated_topology_epoch: ready.map_or(-1, |topology| topology.epoch),
+                    last_assignment_configs: Some(vec![KeyValue { key: COPIES, value: &copies }]),
+                    ..StreamsGroupMetadataValue::default()
+                };
+                return records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)));
+            }
+            Line::Target => {
+                let value = StreamsGroupTargetAssignmentMetadataValue {
+                    assignment_epoch: self.target_epoch,
+                    ..StreamsGroupTargetAssignmentMetadataValue::default()
+                };
+                return records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)));
+            }
+        };
+        match line {
+            Line::TargetMember(_) => {
+                let [active_tasks, standby_tasks, warmup_tasks] = member.target.roles().map(to_ids);
+                let value = StreamsGroupTargetAssignmentMemberValue {
+                    active_tasks,
+                    standby_tasks,
+                    warmup_tasks,
+                };
+                records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
+            }
+            Line::CurrentMember(_) => {
+                let value = member.current();
+                records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
+            }
+            _ => {
+                let value = member.who.record();
+                records.add(&key, Some(|into: &mut Vec<u8>| value.write(into)))
+            }
+        }
+    }
+
+    /// Everything that the log may hold of a group without members, taken back.
+    ///
+    /// # Errors
+    /// A name is longer than a record can carry; but then none was written.
+    pub fn take_back(&self, records: &mut Records) -> Result<(), EncodeError> {
+        let gone = self.unwritten.iter().map(Line::about);
+        let gone = gone.filter(|about| {
+            !matches!(about, StreamsKey::Topology | StreamsKey::Group | StreamsKey::Target)
+        });
+        let own = [StreamsKey::Target, StreamsKey::Group, StreamsKey::Topology];
+        for about in gone.chain(own) {
+            records.tombstone(&GroupKey::Streams { group: &self.id, about })?;
+        }
+        Ok(())
+    }
+
+    /// Takes in one record of the log. When all have been, [`Self::restored`] makes a group of them.
+    ///
+    /// # Errors
+    /// The value is not what its key says.
+    pub fn replay(
+        &mut self,
+        about: StreamsKey<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<(), DecodeError> {
+        match about {
+            StreamsKey::Group => {
+                let value = value.map(StreamsGroupMetadataValue::read).transpose()?;
+                let value = value.unwrap_or_default();
+                (self.epoch, self.fingerprint) = (value.epoch, value.metadata_hash);
+                let configs = value.last_assignment_configs.unwrap_or_default();
+                let copies = configs.iter().find(|it| it.key == COPIES);
+                self.copies = copies.and_then(|it| it.value.parse().ok()).unwrap_or(0);
+            }
+            StreamsKey::Target => {
+                let value = value.map(StreamsGroupTargetAssignmentMetadataValue::read);
+                self.target_epoch = value.transpose()?.unwrap_or_default().assignment_epoch;
+            }
+            StreamsKey::Topology => self.topology = value.map(Topology::read).transpose()?,
+            StreamsKey::Member(id) => match value {
+                Some(value) => {
+                    let value = StreamsGroupMemberMetadataValue::read(value)?;
+                    self.entry(id).who = Profile::restore(&value);
+                }
+                None => drop(self.members.remove(id)),
+            },
+            StreamsKey::TargetMember(id) => {
+                let Some(value) = value else { return Ok(()) };
+                let value = StreamsGroupTargetAssignmentMemberValue::read(value)?;
+                let roles = [&value.active_tasks, &value.standby_tasks, &value.warmup_tasks];
+                self.entry(id).target = Tasks::of(roles.map(|role| from_ids(role)));
+            }
+            StreamsKey::CurrentMember(id) => {
+                let Some(value) = value else { return Ok(()) };
+                let value = StreamsGroupCurrentMemberAssignmentValue::read(value)?;
+                self.entry(id).restore(&value);
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&mut self, id: &str) -> &mut Member {
+        self.members.entry(Arc::from(id)).or_default()
+    }
+
+    /// All records have been taken in. The members have a whole session to be heard from again.
+    pub fn restored(&mut self, now: Now, session: Duration) {
+        // Who was never described is nobody.
+        let is_nobody = |member: &Member| member.who.rebalance_timeout.is_zero();
+        let nobodies = self.members.extract_if(.., |_, member| is_nobody(member));
+        let nobodies: Vec<Arc<str>> = nobodies.map(|(id, _)| id).collect();
+        self.unwritten = nobodies.iter().flat_map(Line::of_member).collect();
+        for (id, member) in &mut self.members {
+            if let Some(name) = &member.who.instance_id {
+                self.statics.insert(name.clone(), Arc::clone(id));
+            }
+            member.deadline = now.at + session;
+            if !member.revoking.is_empty() {
+                member.revoke_until = Some(now.at + member.who.rebalance_timeout);
+            }
+        }
+        self.empty_since_ms = now.wall_ms;
+        self.wake_at = self.next_due();
+    }
+
+    /// Whether the log knows of such a group.
+    pub fn is_known(&self) -> bool {
+        self.epoch != 0 || !self.members.is_empty()
+    }
+}
+
+impl Profile {
+    fn record(&self) -> StreamsGroupMemberMetadataValue<'_> {
+        let tags = self.tags.iter().map(|(key, value)| KeyValue { key, value });
+        StreamsGroupMemberMetadataValue {
+            instance_id: self.instance_id.as_deref(),
+            rack_id: self.rack_id.as_deref(),
+            client_id: &self.client_id,
+            client_host: &self.client_host,
+            rebalance_timeout_ms: i32::try_from(self.rebalance_timeout.as_millis())
+                .unwrap_or(i32::MAX),
+            topology_epoch: self.topology_epoch,
+            process_id: &self.process_id,
+            user_endpoint: self.endpoint(),
+            client_tags: tags.collect(),
+        }
+    }
+
+    /// Where it can be asked for its state, as messages have it.
+    pub fn endpoint(&self) -> Option<StreamsEndpoint<'_>> {
+        self.endpoint.as_ref().map(|(host, port)| StreamsEndpoint { host, port: *port })
+    }
+
+    fn restore(value: &StreamsGroupMemberMetadataValue<'_>) -> Self {
+        let owned = |text: Option<&str>| text.map(str::to_owned);
+        let tags = value.client_tags.iter();
+        let millis = u64::try_from(value.rebalance_timeout_ms).unwrap_or(0);
+        Self {
+            instance_id: owned(value.instance_id),
+            rack_id: owned(value.rack_id),
+            client_id: value.client_id.to_owned(),
+            client_host: value.client_host.to_owned(),
+            // Zero stands for a member that was never described.
+            rebalance_timeout: Duration::from_millis(millis.max(1)),
+            topology_epoch: value.topology_epoch,
+            process_id: value.process_id.to_owned(),
+            endpoint: value.user_endpoint.as_ref().map(|it| (it.host.to_owned(), it.port)),
+            tags: tags.map(|it| (it.key.to_owned(), it.value.to_owned())).collect(),
+        }
+    }
+}
+
+impl Member {
+    fn current(&self) -> StreamsGroupCurrentMemberAssignmentValue<'_> {
+        let active = |tasks| self.current_tasks(tasks, true);
+        let copies = |tasks| self.current_tasks(tasks, false);
+        StreamsGroupCurrentMemberAssignmentValue {
+            member_epoch: self.epoch,
+            previous_member_epoch: self.previous_epoch,
+            state: if !self.revoking.is_empty() {
+                2
+            } else if self.held == self.target {
+                1
+            } else {
+                3
+            },
+            active_tasks: active(&self.held.active),
+            standby_tasks: copies(&self.held.standby),
+            warmup_tasks: copies(&self.held.warmup),
+            active_tasks_pending_revocation: active(&self.revoking.active),
+            standby_tasks_pending_revocation: copies(&self.revoking.standby),
+            warmup_tasks_pending_revocation: copies(&self.revoking.warmup),
+        }
+    }
+
+    /// Only of what is worked on it matters since when.
+    fn current_tasks<'a>(&self, tasks: &'a TaskSet, are_active: bool) -> Vec<CurrentTasks<'a>> {
+        let one = |(part, partitions): (&'a Arc<str>, Vec<i32>)| {
+            let since = |index: &i32| self.held_since.get(&(Arc::clone(part), *index)).copied();
+            let since = partitions.iter().map(since).collect::<Option<Vec<i32>>>();
+            let assignment_epochs = since.filter(|_| are_active);
+            CurrentTasks { subtopology_id: part, partitions, assignment_epochs }
+        };
+        by_part(tasks).map(one).collect()
+    }
+
+    fn restore(&mut self, value: &StreamsGroupCurrentMemberAssignmentValue<'_>) {
+        (self.epoch, self.previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+        let tasks = |of: &[CurrentTasks<'_>]| -> TaskSet {
+            of.iter().flat_map(each).map(|(task, _)| task).collect()
+        };
+        self.held = Tasks::of([
+            tasks(&value.active_tasks),
+            tasks(&value.standby_tasks),
+            tasks(&value.warmup_tasks),
+        ]);
+        self.revoking = Tasks::of([
+            tasks(&value.active_tasks_pending_revocation),
+            tasks(&value.standby_tasks_pending_revocation),
+            tasks(&value.warmup_tasks_pending_revocation),
+        ]);
+        let active = value.active_tasks.iter().chain(&value.active_tasks_pending_revocation);
+        let active = active.flat_map(each);
+        self.held_since = active.filter_map(|(task, since)| Some((task, since?))).collect();
+    }
+}
+
+/// Every task, and since when it is worked on if the record says so.
+fn each<'a>(of: &'a CurrentTasks<'_>) -> impl Iterator<Item = (Task, Option<i32>)> + 'a {
+    let part: Arc<str> = Arc::from(of.subtopology_id);
+    let since = of.assignment_epochs.as_deref().unwrap_or_default();
+    let tasks = of.partitions.iter().enumerate();
+    tasks.map(move |(at, index)| ((Arc::clone(&part), *index), since.get(at).copied()))
+}

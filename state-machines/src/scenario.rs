@@ -1,0 +1,53 @@
+//! Runs the text scenarios of all state machines.
+//!
+//! A line that starts with `> ` is a command, and the lines after it are its expected output. Blank
+//! lines and lines that start with `#` are comments. A failing test prints the actual transcript,
+//! which can replace the file if the new behaviour is intended.
+
+/// Passes the words of each command in `scenario` to `run`, which returns the command's output.
+///
+/// # Panics
+/// The resulting transcript differs from `scenario`.
+pub(crate) fn check(name: &str, scenario: &str, mut run: impl FnMut(&[&str]) -> String) {
+    let mut actual = String::new();
+    for line in scenario.lines() {
+        if let Some(command) = line.strip_prefix("> ") {
+            let output = run(&command.split_whitespace().collect::<Vec<_>>());
+            actual.extend([line, "\n", &output]);
+        } else if line.starts_with('#') || line.is_empty() {
+            actual.extend([line, "\n"]);
+        }
+    }
+    let line = 1 + actual.lines().zip(scenario.lines()).take_while(|(a, b)| a == b).count();
+    assert!(actual == scenario, "{name}.txt differs at line {line}; actual:\n----\n{actual}----");
+}
+
+/// Defines one test for each name, which runs `scenarios/<name>.txt` next to the calling file.
+///
+/// The first argument creates the fixture. It needs a method `run(&mut self, words: &[&str])` that
+/// appends the command's output to its field `out: String`.
+macro_rules! scenarios {
+    ($fixture:expr; $($name:ident)*) => {$(
+        #[test]
+        fn $name() {
+            let mut fixture = $fixture;
+            let scenario = include_str!(concat!("scenarios/", stringify!($name), ".txt"));
+            $crate::scenario::check(stringify!($name), scenario, |words| {
+                fixture.run(words);
+                std::mem::take(&mut fixture.out)
+            });
+        }
+    )*};
+}
+pub(crate) use scenarios;
+
+/// How many random lives of a state machine a test tries: `few`, or `many` with `CORELOG_LONG` in the environment.
+pub(crate) fn lives(few: u64, many: u64) -> u64 {
+    if std::env::var_os("CORELOG_LONG").is_some() { many } else { few }
+}
+
+#[test]
+#[should_panic(expected = "echo.txt differs at line 5")]
+fn unexpected_output_fails_the_scenario() {
+    check("echo", "# Comment.\n> a\na\n> b\nc\n", |words| format!("{}\n", words[0]));
+}

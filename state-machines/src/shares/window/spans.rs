@@ -1,0 +1,143 @@
+//! What has become of records, in spans: those that lie one after the other and are in the same state. A request changes many
+//! of them at once, in one pass.
+
+use super::{SPANS_MAX, State};
+
+/// Records that lie one after the other.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Span {
+    pub(super) first: i64,
+    pub(super) last: i64,
+    /// How often they were handed out.
+    pub(super) count: u16,
+    pub(super) state: State,
+}
+
+impl Span {
+    pub(super) const fn records(&self) -> i64 {
+        self.last - self.first + 1
+    }
+
+    fn open(&self) -> i64 {
+        if self.state.is_open() { self.records() } else { 0 }
+    }
+}
+
+/// The first and the last offset of some records.
+pub type Place = (i64, i64);
+
+/// Spans in order, without holes. Neighbours differ.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Spans {
+    all: Vec<Span>,
+    /// How many records somebody may still get, or has.
+    open: i64,
+    /// How few spans there have been since finished ones were last joined.
+    fewest: usize,
+}
+
+/// Finished spans are joined whenever there are so many more spans than there were.
+const JOIN_EVERY: usize = 64;
+
+/// Adds a span behind the others.
+fn push(all: &mut Vec<Span>, span: Span) {
+    match all.last_mut() {
+        Some(last) if last.count == span.count && last.state == span.state => last.last = span.last,
+        _ => all.push(span),
+    }
+}
+
+impl Spans {
+    pub(super) fn iter(&self) -> std::slice::Iter<'_, Span> {
+        self.all.iter()
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) const fn open(&self) -> i64 {
+        self.open
+    }
+
+    /// From the one that has `offset` on.
+    pub(super) fn from(&self, offset: i64) -> &[Span] {
+        &self.all[self.index(offset)..]
+    }
+
+    fn index(&self, offset: i64) -> usize {
+        self.all.partition_point(|span| span.last < offset)
+    }
+
+    /// Adds a span behind the others.
+    pub(super) fn push(&mut self, span: Span) {
+        self.open += span.open();
+        push(&mut self.all, span);
+    }
+
+    /// Changes what lies in `places`, which rise; `change` is told in which of them a span lies.
+    pub(super) fn edit(&mut self, places: &[Place], mut change: impl FnMut(usize, &mut Span)) {
+        let (Some((first, _)), Some((_, last))) = (places.first(), places.last()) else { return };
+        // With one more on each side: it may be joined.
+        let from = self.index(*first).saturating_sub(1);
+        let to = (self.index(*last) + 2).min(self.all.len());
+        let mut edited = Vec::with_capacity(to - from + 2 * places.len());
+        let mut places = places.iter().enumerate().peekable();
+        for mut span in self.all.drain(from..to) {
+            while places.next_if(|(_, (_, last))| *last < span.first).is_some() {}
+            while let Some((number, (first, last))) = places.peek()
+                && *first <= span.last
+            {
+                if *first > span.first {
+                    push(&mut edited, Span { last: first - 1, ..span.clone() });
+                    span.first = *first;
+                }
+                let mut part = Span { last: span.last.min(*last), ..span.clone() };
+                self.open -= part.open();
+                change(*number, &mut part);
+                self.open += part.open();
+                span.first = part.last + 1;
+                push(&mut edited, part);
+                if span.first > span.last {
+                    break;
+                }
+                places.next();
+            }
+            if span.first <= span.last {
+                push(&mut edited, span);
+            }
+        }
+        self.all.splice(from..from, edited);
+    }
+
+    /// Forgets those at the front that are finished; gives the offset behind them if there are any.
+    pub(super) fn pass_finished(&mut self) -> Option<i64> {
+        let finished = self.all.iter().take_while(|span| span.state.is_finished()).count();
+        self.all.drain(..finished).next_back().map(|span| span.last + 1)
+    }
+
+    /// Now and then forgets how neighbours were finished. Behind a record that waits, their spans would become ever more.
+    pub(super) fn join_finished(&mut self) {
+        self.fewest = self.fewest.min(self.all.len());
+        if self.all.len() < (self.fewest + JOIN_EVERY).min(SPANS_MAX) {
+            return;
+        }
+        self.all.dedup_by(|span, before| {
+            let are_finished = span.state.is_finished() && before.state.is_finished();
+            if are_finished {
+                (before.last, before.state) = (span.last, State::Archived);
+            }
+            are_finished
+        });
+        self.fewest = self.all.len();
+    }
+
+    /// Forgets what lies at this offset and behind it.
+    pub(super) fn clip(&mut self, end: i64) {
+        self.all.retain_mut(|span| {
+            span.last = span.last.min(end - 1);
+            span.first <= span.last
+        });
+        self.open = self.all.iter().map(Span::open).sum();
+    }
+}

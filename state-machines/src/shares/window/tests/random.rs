@@ -1,0 +1,273 @@
+//! Random lives of a window. A model remembers of each record who has it and what was said of it; after each step:
+//!
+//! * a record is handed out to nobody while somebody has it, and never again once it was accepted or given up;
+//! * it is handed out no more often than the group allows, and its count rises by one each time, but after a restart;
+//! * of a key it is the first that is not finished, and nobody has another one;
+//! * the window is small, and its spans cover it without holes.
+//!
+//! In the end, when members do their work, start gets to the end of the log.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::scenario::lives;
+
+/// Numbers that follow from a seed.
+struct Dice(u64);
+
+impl Dice {
+    fn roll(&mut self, below: u64) -> u64 {
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % below
+    }
+
+    fn offset(&mut self, below: i64) -> i64 {
+        i64::try_from(self.roll(u64::try_from(below.max(1)).expect("positive"))).expect("small")
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Record {
+    owner: Option<(String, Nanos)>,
+    deliveries: u16,
+    /// Deliveries that were still open at a restart, and are not remembered.
+    forgotten: u16,
+    is_done: bool,
+}
+
+struct Life {
+    dice: Dice,
+    rules: Rules,
+    window: Window,
+    now: Nanos,
+    log: Vec<Batch>,
+    records: BTreeMap<i64, Record>,
+    log_start: i64,
+}
+
+impl Life {
+    fn new(seed: u64) -> Self {
+        let mut dice = Dice(seed);
+        let mut rules = rules();
+        rules.deliveries_max = 2 + u16::try_from(dice.roll(5)).expect("small");
+        let width = 5 + dice.offset(60);
+        rules.width_max = (dice.roll(2) == 0).then_some(width);
+        rules.open_max = 1 + dice.offset(width);
+        rules.has_dead_letters = dice.roll(2) == 0;
+        let (mut log, mut next) = (Vec::new(), 0);
+        let keys = dice.roll(2) * 12;
+        while next < 200 {
+            if dice.roll(8) == 0 {
+                next += 1 + dice.offset(5);
+            }
+            let last = if keys > 0 { next } else { next + dice.offset(12) };
+            let counts = dice.roll(10) > 0;
+            let key = (keys > 0 && counts).then(|| dice.roll(keys));
+            log.push(Batch { key, ..Batch::whole(next, last, counts) });
+            next = last + 1;
+        }
+        let window = Window::restore(&Kept::default());
+        let (records, now) = (BTreeMap::new(), Nanos::ZERO);
+        Self { dice, rules, window, now, log, records, log_start: 0 }
+    }
+
+    fn fetch(&mut self, member: &str) -> usize {
+        let ask = Ask {
+            member: Arc::from(member),
+            records: 1 + self.dice.offset(30),
+            exactly: self.dice.roll(2) == 0,
+        };
+        let Some(from) = self.window.next(&self.rules) else { return 0 };
+        let start = self.log_start;
+        let batches = self.log.iter().filter(|it| it.last >= from.max(start));
+        let looks = self.dice.roll(2) == 0;
+        let closed = |it: &Batch| !looks && self.window.free(it.first, it.last).is_empty();
+        let batches: Vec<Batch> =
+            batches.map(|it| Batch { is_closed: closed(it), ..*it }).collect();
+        let got = self.window.acquire(self.now, &ask, (from, batches.into_iter()), &self.rules);
+        let until = self.now + self.rules.lock;
+        for one in &got {
+            for offset in one.first..=one.last {
+                let batch = self.log.iter().find(|it| (it.first..=it.last).contains(&offset));
+                assert!(batch.is_some_and(|it| it.counts), "{offset} is no record");
+                let record = self.records.entry(offset).or_default();
+                assert!(!record.is_done, "{offset} is handed out though it is done");
+                assert!(record.owner.is_none(), "{offset} is handed out though somebody has it");
+                record.deliveries += 1;
+                assert_eq!(one.count, record.deliveries - record.forgotten, "{offset}");
+                assert!(one.count <= self.rules.deliveries_max, "{offset} comes too often");
+                record.owner = Some((member.to_owned(), until));
+            }
+        }
+        got.iter().flat_map(|one| one.first..=one.last).for_each(|offset| self.check_key(offset));
+        if ask.exactly {
+            let records: i64 = got.iter().map(|one| one.last - one.first + 1).sum();
+            assert!(records <= ask.records, "more than was wanted");
+        }
+        got.len()
+    }
+
+    /// Nobody has another record of its key, and those before it are finished.
+    fn check_key(&self, offset: i64) {
+        let key = |it: &Batch| it.key.filter(|_| it.first >= self.log_start);
+        let Some(its) = self.log.iter().find(|it| it.first == offset).and_then(key) else { return };
+        for other in self.log.iter().filter(|it| key(it) == Some(its) && it.first != offset) {
+            let record = self.records.get(&other.first);
+            assert!(record.is_none_or(|it| it.owner.is_none()), "{offset} and {}", other.first);
+            let is_done = record.is_some_and(|it| it.is_done);
+            assert!(is_done || other.first > offset, "{offset} goes before {}", other.first);
+        }
+    }
+
+    fn gave_back(&mut self, offset: i64) {
+        let limit = self.rules.deliveries_max;
+        let record = self.records.entry(offset).or_default();
+        record.owner = None;
+        record.is_done |= record.deliveries - record.forgotten >= limit;
+    }
+
+    fn acknowledge(&mut self, member: &str) {
+        let start = self.window.start.max(self.log_start);
+        let first = start + self.dice.offset(self.window.end - start);
+        let last = first + self.dice.offset(6);
+        let kinds: Vec<i8> =
+            (first..=last).map(|_| i8::try_from(self.dice.roll(5)).expect("small")).collect();
+        let types = if self.dice.roll(2) == 0 { vec![kinds[0]] } else { kinds };
+        let batch = AcknowledgementBatch {
+            first_offset: first,
+            last_offset: last,
+            acknowledge_types: types.clone(),
+        };
+        let is_its = |offset: i64| {
+            let record = self.records.get(&offset);
+            record.and_then(|it| it.owner.as_ref()).is_some_and(|(owner, _)| owner == member)
+        };
+        let all_its = (first..=last).all(is_its);
+        let done = self.window.acknowledge(self.now, member, &[batch], &self.rules);
+        assert_eq!(done.is_ok(), all_its, "{member} says {types:?} of {first} to {last}: {done:?}");
+        if !all_its {
+            return;
+        }
+        for (offset, at) in (first..=last).zip(0..) {
+            match types.get(at).unwrap_or(&types[0]) {
+                2 => self.gave_back(offset),
+                4 => {
+                    let until = self.now + self.rules.lock;
+                    let record = self.records.get_mut(&offset).expect("it is its own");
+                    record.owner = Some((member.to_owned(), until));
+                }
+                _ => {
+                    let record = self.records.get_mut(&offset).expect("it is its own");
+                    (record.owner, record.is_done) = (None, true);
+                }
+            }
+        }
+    }
+
+    fn release(&mut self, which: impl Fn(&str, Nanos) -> bool) {
+        let records = self.records.iter();
+        let over = records.filter(|(_, it)| it.owner.as_ref().is_some_and(|it| which(&it.0, it.1)));
+        let over: Vec<i64> = over.map(|(offset, _)| *offset).collect();
+        over.into_iter().for_each(|offset| self.gave_back(offset));
+    }
+
+    fn step(&mut self) {
+        let member = ["a", "b", "c"][usize::try_from(self.dice.roll(3)).expect("small")];
+        match self.dice.roll(20) {
+            0..8 => drop(self.fetch(member)),
+            8..14 => self.acknowledge(member),
+            14 => {
+                self.window.leave(self.now, member, &self.rules);
+                self.release(|owner, _| owner == member);
+            }
+            15 | 16 => {
+                self.now = self.now + Duration::from_secs(self.dice.roll(25));
+                self.window.tick(self.now, &self.rules);
+                let now = self.now;
+                self.release(|_, until| until <= now);
+            }
+            17 => {
+                self.window = Window::restore(&self.window.keep());
+                for record in self.records.values_mut().filter(|it| it.owner.is_some()) {
+                    record.owner = None;
+                    record.forgotten += 1;
+                }
+            }
+            18 if self.dice.roll(5) == 0 => {
+                self.log_start = self.log_start.max(self.window.start + self.dice.offset(9));
+                let letters = self.window.dead();
+                self.window.fit(self.log_start, i64::MAX);
+                assert_eq!(self.window.dead(), letters);
+                let start = self.log_start;
+                self.records.retain(|offset, _| *offset >= start);
+            }
+            _ => {
+                let dead = self.window.dead();
+                dead.chunks(2).for_each(|some| self.window.archived(some));
+            }
+        }
+        self.check();
+    }
+
+    fn check(&self) {
+        let mut at = self.window.start;
+        let mut open = 0;
+        for span in self.window.spans.iter() {
+            assert_eq!(span.first, at, "a hole before {}", span.first);
+            open += if span.state.is_open() { span.records() } else { 0 };
+            at = span.last + 1;
+        }
+        assert_eq!((at, open), (self.window.end, self.window.spans.open()));
+        assert!(!self.window.spans.iter().next().is_some_and(|it| it.state.is_finished()));
+        assert_eq!(Window::restore(&self.window.keep()).keep(), self.window.keep());
+    }
+
+    /// Somebody does all the work that is left.
+    fn finish(&mut self) {
+        let end = self.log.last().expect("there are batches").last + 1;
+        for _ in 0..10_000 {
+            self.window.leave(self.now, "a", &self.rules);
+            self.window.leave(self.now, "b", &self.rules);
+            self.window.leave(self.now, "c", &self.rules);
+            self.release(|_, _| true);
+            self.window.dead().chunks(3).for_each(|some| self.window.archived(some));
+            self.fetch("a");
+            let owned: Vec<i64> = self
+                .records
+                .iter()
+                .filter(|(_, it)| it.owner.is_some())
+                .map(|(offset, _)| *offset)
+                .collect();
+            for offset in owned {
+                let batch = AcknowledgementBatch {
+                    first_offset: offset,
+                    last_offset: offset,
+                    acknowledge_types: vec![1],
+                };
+                let done = self.window.acknowledge(self.now, "a", &[batch], &self.rules);
+                done.expect("it is its own");
+                let record = self.records.get_mut(&offset).expect("it is there");
+                (record.owner, record.is_done) = (None, true);
+            }
+            if self.window.start >= end {
+                return;
+            }
+        }
+        panic!("start stands at {} of {end}: {:?}", self.window.start, self.window);
+    }
+}
+
+#[test]
+fn members_can_count_on_it_whatever_happens() {
+    for seed in 0..lives(500, 200_000) {
+        let lived = std::panic::catch_unwind(|| {
+            let mut life = Life::new(seed);
+            for _ in 0..150 {
+                life.step();
+            }
+            life.finish();
+        });
+        assert!(lived.is_ok(), "seed {seed}");
+    }
+}

@@ -1,0 +1,158 @@
+//! How a transaction ends: its producer says so, or it has taken too long, or another producer begins.
+
+use protocol::{ErrorCode, mutation};
+use runtime::Nanos;
+
+use super::{Action, Asker, EPOCH_EACH, EPOCH_LAST, Facts, NeedsId, Producer, State, Transaction};
+use crate::Now;
+
+/// What a producer says that ends its transaction.
+#[derive(Debug, Clone, Copy)]
+pub struct End {
+    pub producer: Producer,
+    pub committed: bool,
+    /// By which rules: see [`EPOCH_EACH`].
+    pub version: i16,
+    /// When the client has connected.
+    pub connected: Nanos,
+}
+
+/// What becomes of the request.
+enum Verdict {
+    Ends,
+    /// It has ended like that already, and the answer was lost.
+    HasEnded,
+    Refused(ErrorCode),
+}
+
+impl Transaction {
+    /// The producer ends its transaction. `fresh` is a producer id that nobody has had, if the caller has drawn one.
+    ///
+    /// # Errors
+    /// One is needed.
+    pub fn end(
+        &mut self,
+        now: Now,
+        asker: Asker,
+        request: End,
+        fresh: Option<i64>,
+        out: &mut Vec<Action>,
+    ) -> Result<(), NeedsId> {
+        let raises = request.version >= EPOCH_EACH;
+        let verdict = match self.writing {
+            Some(_) => Verdict::Refused(ErrorCode::ConcurrentTransactions),
+            None if raises => self.judge(request),
+            None => self.judge_classic(request),
+        };
+        let answer = match verdict {
+            Verdict::Ends => {
+                let next = self.ended(now, (request.committed, request.version), raises, fresh)?;
+                let told = next.successor();
+                self.write(next, Some((asker, Ok(told))), out);
+                return Ok(());
+            }
+            Verdict::HasEnded => Ok(self.facts.successor()),
+            Verdict::Refused(code) => Err(code),
+        };
+        out.push(Action::Tell(asker, answer));
+        Ok(())
+    }
+
+    /// With an epoch for each transaction the epoch tells which one is meant.
+    fn judge(&self, request: End) -> Verdict {
+        let (facts, producer, committed) = (&self.facts, request.producer, request.committed);
+        // The client knows the last epoch of a producer, and not yet the producer after it.
+        let ran_out = facts.epoch == 0
+            && facts.producer != producer.id
+            && facts.previous == producer.id
+            && producer.epoch == EPOCH_LAST;
+        if facts.producer != producer.id && !ran_out {
+            return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
+        }
+        let is_current = !ran_out && producer.epoch == facts.epoch;
+        let is_last = ran_out || producer.epoch == facts.epoch.saturating_sub(1);
+        let ended_so = match facts.state {
+            State::PrepareCommit | State::CompleteCommit => committed,
+            State::PrepareAbort | State::CompleteAbort => !committed,
+            State::Empty | State::Ongoing => false,
+        };
+        match facts.state {
+            State::Ongoing if is_current => Verdict::Ends,
+            // The next transaction has to wait for the markers of this one.
+            State::PrepareCommit | State::PrepareAbort if is_current => {
+                Verdict::Refused(ErrorCode::ConcurrentTransactions)
+            }
+            // Without records there is nothing to commit. An abort makes sure that none come late.
+            State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => {
+                match committed {
+                    true => Verdict::Refused(ErrorCode::InvalidTxnState),
+                    false => Verdict::Ends,
+                }
+            }
+            State::Empty | State::Ongoing => Verdict::Refused(ErrorCode::ProducerFenced),
+            _ if !is_last => Verdict::Refused(ErrorCode::ProducerFenced),
+            _ if !ended_so => Verdict::Refused(ErrorCode::InvalidTxnState),
+            State::PrepareCommit | State::PrepareAbort => {
+                Verdict::Refused(ErrorCode::ConcurrentTransactions)
+            }
+            State::CompleteCommit | State::CompleteAbort => Verdict::HasEnded,
+        }
+    }
+
+    /// Without that, only what the state says can tell a repeated request from a wrong one.
+    ///
+    /// A request that was held up on the way could decide about a later transaction (KAFKA-17754). A client gives up the
+    /// connection of a request that it no longer waits for: what comes by an older connection than the one over which the
+    /// transaction has grown is not meant for it.
+    fn judge_classic(&self, request: End) -> Verdict {
+        let facts = &self.facts;
+        if request.producer.id != facts.producer {
+            return Verdict::Refused(ErrorCode::InvalidProducerIdMapping);
+        }
+        if request.producer.epoch != facts.epoch {
+            return Verdict::Refused(ErrorCode::ProducerFenced);
+        }
+        match (facts.state, request.committed) {
+            (State::Ongoing, _) if request.connected < self.connected => {
+                Verdict::Refused(ErrorCode::ProducerFenced)
+            }
+            (State::Ongoing, _) => Verdict::Ends,
+            (State::PrepareCommit, true) | (State::PrepareAbort, false) => {
+                Verdict::Refused(ErrorCode::ConcurrentTransactions)
+            }
+            (State::CompleteCommit, true) | (State::CompleteAbort, false) => Verdict::HasEnded,
+            _ => Verdict::Refused(ErrorCode::InvalidTxnState),
+        }
+    }
+
+    /// The open transaction is aborted without its producer, whose epoch counts no more.
+    pub(super) fn fenced(&self, now: Now, fresh: Option<i64>) -> Result<Facts, NeedsId> {
+        self.ended(now, (false, self.facts.version), true, fresh)
+    }
+
+    fn ended(
+        &self,
+        now: Now,
+        (committed, version): (bool, i16),
+        raises: bool,
+        fresh: Option<i64>,
+    ) -> Result<Facts, NeedsId> {
+        let mut next = self.facts.clone();
+        next.state = if committed { State::PrepareCommit } else { State::PrepareAbort };
+        next.version = version;
+        next.updated_ms = now.wall_ms;
+        if self.facts.state != State::Ongoing {
+            next.started_ms = now.wall_ms;
+        }
+        if raises {
+            if version >= EPOCH_EACH && self.facts.epoch >= EPOCH_LAST {
+                next.next = fresh.ok_or(NeedsId)?;
+            }
+            next.last_epoch = if version >= EPOCH_EACH { self.facts.epoch } else { -1 };
+            if !mutation::on(10) {
+                next.epoch = self.facts.epoch.saturating_add(1);
+            }
+        }
+        Ok(next)
+    }
+}
