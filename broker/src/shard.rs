@@ -7,6 +7,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -80,30 +81,14 @@ impl Gone {
 
 /// One core's share of a broker.
 pub(crate) struct Shard {
-    pub(crate) id: ShardId,
-    pub(crate) world: World,
-    pub(crate) config: Rc<BrokerConfig>,
-    pub(crate) node: Rc<Node>,
+    core: ShardCore,
+    pub(crate) network: Network,
+    pub(crate) reads: Reads,
+    mailbox: Mailbox,
+    shutdown: Shutdown,
     pub(crate) store: Store,
-    pub(crate) view: View,
-    pub(crate) metrics: ShardMetrics,
-    pub(crate) registry: Registry,
     /// What the start found.
     pub(crate) loss: Loss,
-    /// Whose turn it is to compute a step of a TLS handshake: one at a time, between other work.
-    pub(crate) handshakes: Semaphore,
-    /// Who has failed to log in, and who may try.
-    pub(crate) logins: Logins,
-    /// The listeners, as connections see them.
-    pub(crate) doors: RefCell<Vec<Rc<listener::Listener>>>,
-    /// Bytes that large requests may take while they arrive.
-    pub(crate) request_memory: Semaphore,
-    /// Bytes that fetched records may take until they are sent.
-    pub(crate) fetch_memory: Semaphore,
-    /// Fetches that wait for records now.
-    pub(crate) waiting_fetches: Cell<usize>,
-    /// Those of other shards that wait for records here.
-    pub(crate) away_waits: Waits,
     pub(crate) producer_ids: ProducerIds,
     /// The consumer groups that live here.
     pub(crate) groups: Groups,
@@ -113,28 +98,85 @@ pub(crate) struct Shard {
     pub(crate) transactions: Transactions,
     /// What the audit log was told of late.
     pub(crate) audit: Audit,
+    partitions: RefCell<Map<TopicPartition, Rc<Partition>>>,
+    /// What is copied from here and to here.
+    pub(crate) replication: Replication,
+    link: RefCell<Option<Rc<Link>>>,
+}
+
+impl Deref for Shard {
+    type Target = ShardCore;
+
+    fn deref(&self) -> &ShardCore {
+        &self.core
+    }
+}
+
+/// The part of a [`Shard`] that most code needs: its identity, runtime, configuration, metadata and
+/// metrics. A function that needs nothing else should take `&ShardCore`; `&Shard` coerces to it.
+pub(crate) struct ShardCore {
+    pub(crate) id: ShardId,
+    pub(crate) world: World,
+    pub(crate) config: Rc<BrokerConfig>,
+    pub(crate) node: Rc<Node>,
+    pub(crate) view: View,
+    pub(crate) metrics: ShardMetrics,
+}
+
+impl ShardCore {
+    /// The current monotonic and wall-clock time, as the state machines take it.
+    pub(crate) fn now(&self) -> Now {
+        Now { at: self.world.now(), wall_ms: self.world.wall_ms() }
+    }
+}
+
+/// A shard's listeners and connections, and the resources that its connections share.
+pub(crate) struct Network {
+    pub(crate) connections: Registry,
+    /// Whose turn it is to compute a step of a TLS handshake: one at a time, between other work.
+    pub(crate) handshakes: Semaphore,
+    /// Who has failed to log in, and who may try.
+    pub(crate) logins: Logins,
+    /// The listeners, as connections see them.
+    pub(crate) doors: RefCell<Vec<Rc<listener::Listener>>>,
+    pub(crate) listeners: RefCell<Vec<Rc<Listener>>>,
+    /// Bytes that large requests may take while they arrive.
+    pub(crate) request_memory: Semaphore,
     /// What is left of clients' quotas, over all shards.
     pub(crate) budgets: Arc<Budgets>,
     /// Connections to other brokers, for what is asked of them in Kafka's words.
     pub(crate) peers: Peers,
     /// Writes the heads of native answers, one at a time.
     pub(crate) encoder: RefCell<Encoder>,
-    partitions: RefCell<Map<TopicPartition, Rc<Partition>>>,
-    /// What is copied from here and to here.
-    pub(crate) replication: Replication,
+}
+
+/// The fetch requests in progress on a shard.
+pub(crate) struct Reads {
+    /// Bytes that fetched records may take until they are sent.
+    pub(crate) fetch_memory: Semaphore,
+    /// Fetches that wait for records now.
+    pub(crate) waiting_fetches: Cell<usize>,
+    /// Those of other shards that wait for records here.
+    pub(crate) away_waits: Waits,
+}
+
+/// The channels to the other shards, and the cross-shard calls that await a result.
+struct Mailbox {
     count: usize,
     mesh: Mesh<Mail>,
-    drained: Cell<usize>,
-    /// Others have taken over what this broker led, or will not: see [`Shard::let_others_stop`].
-    may_stop: Cell<bool>,
-    /// One of the two changed.
-    others_changed: Notify,
-    pub(crate) listeners: RefCell<Vec<Rc<Listener>>>,
-    link: RefCell<Option<Rc<Link>>>,
     calls: RefCell<Map<u64, OneSender<Box<dyn Any + Send>>>>,
     next_call: Cell<u64>,
+}
+
+/// The progress of a graceful shutdown, or the fatal error that stops the broker.
+struct Shutdown {
     stopping: Cell<bool>,
     stopped: Notify,
+    /// Others have taken over what this broker led, or will not: see [`Shard::let_others_stop`].
+    may_stop: Cell<bool>,
+    drained: Cell<usize>,
+    /// One of the two changed.
+    others_changed: Notify,
     /// Why the broker cannot go on, if it cannot.
     failure: RefCell<Option<String>>,
     failed: Notify,
@@ -174,7 +216,7 @@ pub(crate) struct Parts {
     pub(crate) count: usize,
     pub(crate) mesh: Mesh<Mail>,
     pub(crate) loss: Loss,
-    pub(crate) registry: Registry,
+    pub(crate) connections: Registry,
     pub(crate) followers: Arc<Followers>,
     pub(crate) budgets: Arc<Budgets>,
 }
@@ -183,88 +225,93 @@ impl Shard {
     /// Puts the parts together. Nothing runs yet: see [`Shard::serve_mail`].
     pub(crate) fn new(parts: Parts) -> Rc<Self> {
         Rc::new(Self {
-            id: parts.id,
-            metrics: ShardMetrics::new(parts.id),
-            view: View::new(),
-            handshakes: Semaphore::new(1),
-            logins: Logins::new(),
-            doors: RefCell::default(),
-            request_memory: Semaphore::new(parts.config.limits.request_memory_bytes),
-            fetch_memory: Semaphore::new(parts.config.limits.fetch_memory_bytes),
-            waiting_fetches: Cell::new(0),
-            away_waits: Waits::default(),
+            network: Network {
+                connections: parts.connections,
+                handshakes: Semaphore::new(1),
+                logins: Logins::new(),
+                doors: RefCell::default(),
+                listeners: RefCell::default(),
+                request_memory: Semaphore::new(parts.config.limits.request_memory_bytes),
+                budgets: parts.budgets,
+                peers: Peers::default(),
+                encoder: RefCell::default(),
+            },
+            reads: Reads {
+                fetch_memory: Semaphore::new(parts.config.limits.fetch_memory_bytes),
+                waiting_fetches: Cell::new(0),
+                away_waits: Waits::default(),
+            },
+            mailbox: Mailbox {
+                count: parts.count,
+                mesh: parts.mesh,
+                calls: RefCell::new(Map::default()),
+                next_call: Cell::new(0),
+            },
+            shutdown: Shutdown {
+                stopping: Cell::new(false),
+                stopped: Notify::new(),
+                may_stop: Cell::new(false),
+                drained: Cell::new(0),
+                others_changed: Notify::new(),
+                failure: RefCell::default(),
+                failed: Notify::new(),
+            },
             groups: Groups::new(&parts.config),
             shares: Shares::new(&parts.config),
             transactions: Transactions::new(&parts.config),
-            budgets: parts.budgets,
             audit: Audit::default(),
-            peers: Peers::default(),
             producer_ids: ProducerIds::new(&parts.config),
             partitions: RefCell::new(Map::default()),
             replication: Replication::new(parts.followers),
-            calls: RefCell::new(Map::default()),
-            next_call: Cell::new(0),
-            stopping: Cell::new(false),
-            stopped: Notify::new(),
-            failure: RefCell::default(),
-            failed: Notify::new(),
-            world: parts.world,
-            config: parts.config,
-            node: parts.node,
             store: parts.store,
-            count: parts.count,
-            mesh: parts.mesh,
             loss: parts.loss,
-            drained: Cell::new(0),
-            may_stop: Cell::new(false),
-            others_changed: Notify::new(),
-            encoder: RefCell::default(),
-            listeners: RefCell::default(),
             link: RefCell::default(),
-            registry: parts.registry,
+            core: ShardCore {
+                id: parts.id,
+                world: parts.world,
+                config: parts.config,
+                node: parts.node,
+                view: View::new(),
+                metrics: ShardMetrics::new(parts.id),
+            },
         })
-    }
-
-    /// The current monotonic and wall-clock time, as the state machines take it.
-    pub(crate) fn now(&self) -> Now {
-        Now { at: self.world.now(), wall_ms: self.world.wall_ms() }
     }
 
     /// How many shards this broker has.
     pub(crate) fn count(&self) -> usize {
-        self.count
+        self.mailbox.count
     }
 
     /// Whether the broker is going down: new requests are not begun.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping.get()
+        self.shutdown.stopping.get()
     }
 
     /// No further requests are begun from here on.
     pub(crate) fn stop(&self) {
-        self.stopping.set(true);
-        self.stopped.notify_all();
+        self.shutdown.stopping.set(true);
+        self.shutdown.stopped.notify_all();
         self.replication.stop();
     }
 
     /// Waits until [`Self::is_stopping`].
     pub(crate) async fn until_stopping(&self) {
         while !self.is_stopping() {
-            self.stopped.notified().await;
+            self.shutdown.stopped.notified().await;
         }
     }
 
     /// The broker cannot go on, and ends: others take over what it leads.
     pub(crate) fn fail(&self, why: &dyn std::fmt::Display) {
-        self.failure.borrow_mut().get_or_insert(why.to_string());
-        self.failed.notify_all();
+        self.shutdown.failure.borrow_mut().get_or_insert(why.to_string());
+        self.shutdown.failed.notify_all();
     }
 
     /// Waits for [`Self::fail`]; says why.
     pub(crate) async fn until_failed(&self) -> String {
         loop {
-            let failed = self.failed.notified();
-            if let Some(why) = &*self.failure.borrow() {
+            let failed = self.shutdown.failed.notified();
+            if let Some(why) = &*self.shutdown.failure.borrow() {
                 return why.clone();
             }
             failed.await;
@@ -283,28 +330,28 @@ impl Shard {
 
     /// Has the other shards stop serving: nobody counts on this broker any more. For shard 0, which leaves the cluster.
     pub(crate) fn let_others_stop(self: &Rc<Self>) {
-        self.tell_others(|there| there.may_stop.set(true));
+        self.tell_others(|there| there.shutdown.may_stop.set(true));
     }
 
     /// Waits for [`Self::let_others_stop`].
     pub(crate) async fn until_let_go(&self) {
-        while !self.may_stop.get() {
-            self.others_changed.notified().await;
+        while !self.shutdown.may_stop.get() {
+            self.shutdown.others_changed.notified().await;
         }
     }
 
     /// This shard has answered its clients and needs the others no more.
     pub(crate) async fn say_drained(self: &Rc<Self>) {
-        self.tell_others(|there| there.drained.set(there.drained.get() + 1));
-        self.mesh.flushed().await;
+        self.tell_others(|there| there.shutdown.drained.set(there.shutdown.drained.get() + 1));
+        self.mailbox.mesh.flushed().await;
     }
 
     /// Waits until every other shard has answered its clients, too: until then they may need us.
     pub(crate) async fn others_drained(&self) {
-        while self.drained.get() + 1 < self.count {
-            self.others_changed.notified().await;
+        while self.shutdown.drained.get() + 1 < self.mailbox.count {
+            self.shutdown.others_changed.notified().await;
         }
-        self.mesh.flushed().await;
+        self.mailbox.mesh.flushed().await;
     }
 
     /// Whether clients that count on other replicas are to look for another leader: nobody in the cluster hears this broker.
@@ -325,11 +372,11 @@ impl Shard {
     }
 
     fn tell_others(self: &Rc<Self>, tell: fn(&Self)) {
-        for id in ShardId::all(self.count).filter(|id| *id != self.id) {
+        for id in ShardId::all(self.mailbox.count).filter(|id| *id != self.id) {
             // Nobody awaits the answer: a shard that is gone needs nothing any more.
             drop(self.send(id, move |there: Rc<Self>| {
                 tell(&there);
-                there.others_changed.notify_all();
+                there.shutdown.others_changed.notify_all();
                 async {}
             }));
         }
@@ -403,17 +450,17 @@ impl Shard {
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<Shard>) -> F + Send + 'static,
     {
-        let token = self.next_call.get();
-        self.next_call.set(token + 1);
+        let token = self.mailbox.next_call.get();
+        self.mailbox.next_call.set(token + 1);
         let (sender, receiver) = oneshot();
-        self.calls.borrow_mut().insert(token, sender);
+        self.mailbox.calls.borrow_mut().insert(token, sender);
         let work: Work = Box::new(move |shard| {
             let running = work(shard);
             Box::pin(async move { Box::new(running.await) as Box<dyn Any + Send> })
         });
-        if self.mesh.send(home, Mail::Call { token, work }).is_err() {
+        if self.mailbox.mesh.send(home, Mail::Call { token, work }).is_err() {
             // Dropping the sender tells the receiver.
-            self.calls.borrow_mut().remove(&token);
+            self.mailbox.calls.borrow_mut().remove(&token);
         }
         receiver
     }
@@ -422,7 +469,7 @@ impl Shard {
     pub(crate) async fn serve_mail(self: Rc<Self>) {
         let mut mail = Vec::new();
         loop {
-            self.mesh.recv(&mut mail).await;
+            self.mailbox.mesh.recv(&mut mail).await;
             for (from, mail) in mail.drain(..) {
                 match mail {
                     Mail::Call { token, work } => {
@@ -435,7 +482,7 @@ impl Shard {
                         });
                     }
                     Mail::Return { token, value } => {
-                        let waiting = self.calls.borrow_mut().remove(&token);
+                        let waiting = self.mailbox.calls.borrow_mut().remove(&token);
                         // Who no longer waits needs no answer.
                         drop(waiting.map(|waiting| waiting.send(value)));
                     }
@@ -446,7 +493,7 @@ impl Shard {
 
     /// Sends an answer, however long that shard takes to have room for it.
     async fn give_back(&self, to: ShardId, mut mail: Mail) {
-        while let Err(MeshFull(back)) = self.mesh.send(to, mail) {
+        while let Err(MeshFull(back)) = self.mailbox.mesh.send(to, mail) {
             mail = back;
             self.world.turn().await;
         }

@@ -275,7 +275,7 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
         mesh,
         config: Rc::new(common.config.clone()),
         node: Rc::new(node(common)),
-        registry: Registry::new(Arc::clone(&common.connections)),
+        connections: Registry::new(Arc::clone(&common.connections)),
         followers: Arc::clone(&common.followers),
         budgets: Arc::clone(&common.budgets),
         world: world.clone(),
@@ -445,12 +445,12 @@ impl Shard {
         });
         for (door, addr) in doors.into_iter().chain(others) {
             let door = Rc::new(door);
-            self.doors.borrow_mut().push(Rc::clone(&door));
+            self.network.doors.borrow_mut().push(Rc::clone(&door));
             let options =
                 ListenOptions { shared: true, keepalive: Some(KEEPALIVE), ..Default::default() };
             let listener = self.world.listen(addr, options).await;
             let listener = Rc::new(listener.map_err(|error| error.to_string())?);
-            self.listeners.borrow_mut().push(Rc::clone(&listener));
+            self.network.listeners.borrow_mut().push(Rc::clone(&listener));
             self.world.spawn(TaskClass::Serve, accept_all(Rc::clone(&self), listener, door));
         }
         self.world.spawn(TaskClass::Background, sweep(Rc::clone(&self)));
@@ -468,7 +468,7 @@ impl Shard {
         let options = ListenOptions { shared: true, ..Default::default() };
         let listener = self.world.listen(addr, options).await.map_err(|error| error.to_string())?;
         let listener = Rc::new(listener);
-        self.listeners.borrow_mut().push(Rc::clone(&listener));
+        self.network.listeners.borrow_mut().push(Rc::clone(&listener));
         self.world.spawn(TaskClass::Serve, admin::serve(Rc::clone(self), listener));
         Ok(())
     }
@@ -480,13 +480,13 @@ impl Shard {
         self.groups.stop();
         self.transactions.stop();
         self.shares.stop();
-        for listener in self.listeners.borrow_mut().drain(..) {
+        for listener in self.network.listeners.borrow_mut().drain(..) {
             listener.close();
         }
-        self.registry.stop_reading();
-        if self.world.timeout(DRAIN_MAX, self.registry.emptied()).await.is_err() {
-            tracing::warn!(shard = %self.id, left = self.registry.len(), "connections cut off");
-            self.registry.close_all();
+        self.network.connections.stop_reading();
+        if self.world.timeout(DRAIN_MAX, self.network.connections.emptied()).await.is_err() {
+            tracing::warn!(shard = %self.id, left = self.network.connections.len(), "connections cut off");
+            self.network.connections.close_all();
         }
     }
 }
@@ -552,7 +552,7 @@ async fn sweep(shard: Rc<Shard>) {
     while !shard.is_stopping() {
         shard.world.sleep(SWEEP_EVERY).await;
         let now = shard.world.now();
-        shard.registry.sweep(&shard, now);
+        shard.network.connections.sweep(&shard, now);
         if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
             ticked = now;
             shard.store.remember_producers_for(settings::producer_silence_max_ms(&shard));

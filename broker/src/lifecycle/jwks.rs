@@ -238,7 +238,7 @@ async fn fetch(
 
 impl Shard {
     fn learn_keys(&self, listener: &str, keys: Arc<KeySet>) {
-        let doors = self.doors.borrow();
+        let doors = self.network.doors.borrow();
         if let Some(tokens) =
             doors.iter().find(|it| it.name == listener).and_then(|it| it.tokens.as_ref())
         {
@@ -248,7 +248,7 @@ impl Shard {
 
     /// Whether a token has named a key that is not known, since this was asked last.
     fn lacks_token_key(&self, listener: &str) -> bool {
-        let doors = self.doors.borrow();
+        let doors = self.network.doors.borrow();
         let door = doors.iter().find(|it| it.name == listener);
         door.and_then(|it| it.tokens.as_ref()).is_some_and(|tokens| tokens.lacks_key.take())
     }

@@ -158,7 +158,7 @@ async fn renew(shard: Rc<Shard>, listener: Prepared) {
 
 impl Shard {
     fn renew(&self, name: &str, identity: Identity) {
-        let doors = self.doors.borrow();
+        let doors = self.network.doors.borrow();
         if let Some(door) = doors.iter().find(|door| door.name == name) {
             *door.identity.borrow_mut() = Some(identity);
         }

@@ -290,7 +290,7 @@ pub(crate) async fn append_own(
 ) -> Result<(), ErrorCode> {
     let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
     if leader != shard.node.broker_id {
-        return shard.peers.produce(shard, leader, partition, batch).await;
+        return shard.network.peers.produce(shard, leader, partition, batch).await;
     }
     shard.room().await;
     let mut appending = Appending::new(Acks::InSync, Author::Broker);

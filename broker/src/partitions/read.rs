@@ -105,7 +105,7 @@ pub(crate) async fn read(
     let deadline = shard.world.now() + bounds.max_wait;
     let mut waited = false;
     loop {
-        let mut loan = shard.fetch_memory.acquire(most).await;
+        let mut loan = shard.reads.fetch_memory.acquire(most).await;
         let began = shard.world.now();
         let found = read_now(shard, wanted, bounds).await;
         let now = shard.world.now();
@@ -120,16 +120,16 @@ pub(crate) async fn read(
             return (found, Some(loan));
         }
         drop(loan);
-        if shard.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
+        if shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
             return (found, None);
         }
         if !waited {
             waited = true;
             shard.metrics.add(Count::FetchWaits, 1);
         }
-        shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
+        shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
         wait(shard, wanted, &found, (deadline, client)).await;
-        shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
+        shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
     }
 }
 

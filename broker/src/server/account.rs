@@ -29,7 +29,7 @@ pub(crate) fn may_connect(shard: &Shard, ip: IpAddr) -> bool {
     let (key, ip) = (QuotaKey::ConnectionCreationRate, ip.to_canonical().to_string());
     let Some(amount) = shard.view.image().quotas().for_address(key, &ip) else { return true };
     let address = Entity { ip: Some(Named::Exactly(ip)), ..Entity::default() };
-    shard.budgets.of(&address, key, amount).ask(shard.world.now(), 1.0).is_ok()
+    shard.network.budgets.of(&address, key, amount).ask(shard.world.now(), 1.0).is_ok()
 }
 
 /// One client's, on one connection.
@@ -55,7 +55,7 @@ impl Account {
         let quotas = Rc::clone(shard.view.image().quotas());
         let budget = |key| {
             let (sharing, amount) = quotas.for_client(key, &principal.name, client_id)?;
-            Some(shard.budgets.of(&sharing, key, amount))
+            Some(shard.network.budgets.of(&sharing, key, amount))
         };
         Self {
             producing: budget(QuotaKey::ProducerByteRate),

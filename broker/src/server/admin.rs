@@ -73,7 +73,9 @@ pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
 pub(crate) async fn visit(shard: Rc<Shard>, stream: Stream, door: Rc<Door>) {
     let (peer, closer) = (stream.peer_addr(), stream.closer());
     let may = may_connect(&shard, peer.ip());
-    let Some(_pulse) = may.then(|| shard.registry.enter(&shard, &stream, true)).flatten() else {
+    let Some(_pulse) =
+        may.then(|| shard.network.connections.enter(&shard, &stream, true)).flatten()
+    else {
         shard.metrics.add(Count::Refused, 1);
         stream.shutdown(Shutdown::Both);
         return;
@@ -213,7 +215,7 @@ fn gauges(shard: &Shard) -> Gauges {
     let count = |value: u64| value as f64;
     let shares = shard.shares.counts().map(|count| count as f64);
     Gauges(vec![
-        ("corelog_connections", "Connections open.", shard.registry.len() as f64),
+        ("corelog_connections", "Connections open.", shard.network.connections.len() as f64),
         ("corelog_partitions", "Partitions owned.", shard.partition_count() as f64),
         ("corelog_groups", "Consumer groups known.", shard.groups.len() as f64),
         ("corelog_share_states", "States of share groups known.", shares[0]),
@@ -240,7 +242,7 @@ fn gauges(shard: &Shard) -> Gauges {
             "Idempotent producers that partitions remember.",
             count(store.producers),
         ),
-        ("corelog_waiting_fetches", "Fetches waiting.", shard.waiting_fetches.get() as f64),
+        ("corelog_waiting_fetches", "Fetches waiting.", shard.reads.waiting_fetches.get() as f64),
         (
             "corelog_listeners_stale",
             "Certificates and keys for tokens whose newest version cannot be used: the previous one stays in use.",
@@ -254,7 +256,7 @@ fn gauges(shard: &Shard) -> Gauges {
         (
             "corelog_waiting_fetches_of_other_shards",
             "Fetches waiting on another shard for records of this one.",
-            shard.away_waits.len() as f64,
+            shard.reads.away_waits.len() as f64,
         ),
         (
             "corelog_store_fenced",

@@ -120,7 +120,8 @@ pub(crate) enum Handled {
 pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listener>) {
     let has_strangers = listener.has_strangers();
     let may = may_connect(&shard, stream.peer_addr().ip());
-    let entered = may.then(|| shard.registry.enter(&shard, &stream, has_strangers)).flatten();
+    let entered =
+        may.then(|| shard.network.connections.enter(&shard, &stream, has_strangers)).flatten();
     let Some(pulse) = entered else {
         shard.metrics.add(Count::Refused, 1);
         stream.shutdown(Shutdown::Both);
@@ -241,7 +242,7 @@ impl Connection {
     }
 
     async fn make_room(&self, intake: &mut Intake, frame_bytes: usize) {
-        let memory = (&self.shard.world, &self.shard.request_memory);
+        let memory = (&self.shard.world, &self.shard.network.request_memory);
         let records_at: fn(&[u8]) -> Option<usize> = match self.is_native {
             false => kafka::records_at,
             true => protocol::native::payload_at,

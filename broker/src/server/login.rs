@@ -350,7 +350,7 @@ pub(crate) async fn visitor(shard: &Rc<Shard>, peer: SocketAddr, plain: &[u8]) -
 async fn pay_for_failure(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
     shard.metrics.add(Count::NotAdmitted, 1);
     let name = user.to_owned();
-    let note = move |there: Rc<Shard>| ready(there.logins.failed(from, &name, began));
+    let note = move |there: Rc<Shard>| ready(there.network.logins.failed(from, &name, began));
     // A broker that stops has no more logins.
     let delay = shard.on(ShardId(0), note).await.unwrap_or_default();
     shard.world.sleep_until(began + delay).await;
@@ -360,9 +360,9 @@ async fn pay_for_failure(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began:
 async fn pay_for_success(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
     let name = user.to_owned();
     let paid = shard.on(ShardId(0), move |there: Rc<Shard>| async move {
-        if let Some(delay) = there.logins.owed(from, &name, began) {
+        if let Some(delay) = there.network.logins.owed(from, &name, began) {
             there.world.sleep_until(began + delay).await;
-            there.logins.forgive(from, &name);
+            there.network.logins.forgive(from, &name);
         }
     });
     paid.await.unwrap_or_default();
@@ -386,7 +386,7 @@ async fn by_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
         (mechanism, scram::decoy(mechanism, decoy_key(shard).as_slice(), &user))
     });
     let checked = credential.clone();
-    let _turn = shard.logins.passwords.acquire(1).await;
+    let _turn = shard.network.logins.passwords.acquire(1).await;
     let check = move || scram::has_password(mechanism, &checked, &password);
     match shard.world.blocking(check).await {
         Ok(true) if exists => {

@@ -104,7 +104,7 @@ fn encode_answer(
     correlation: u64,
     encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
 ) -> Result<Vec<u8>, FrameError> {
-    let mut encoder = shard.encoder.borrow_mut();
+    let mut encoder = shard.network.encoder.borrow_mut();
     let head = encode(correlation, &mut encoder).map(<[u8]>::to_vec);
     if head.as_ref().map_or(true, |head| head.len() > ENCODER_KEEP_BYTES) {
         *encoder = Encoder::new();

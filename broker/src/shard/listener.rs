@@ -46,20 +46,20 @@ pub(crate) enum Renewed {
 impl Shard {
     /// Notes whether the newest version of something cannot be used.
     pub(crate) fn note_stale(&self, listener: &str, what: Renewed, is_stale: bool) {
-        if let Some(door) = self.doors.borrow().iter().find(|it| it.name == listener) {
+        if let Some(door) = self.network.doors.borrow().iter().find(|it| it.name == listener) {
             door.stale[what as usize].set(is_stale);
         }
     }
 
     /// How many certificates and sets of keys are older than they should be.
     pub(crate) fn stale_count(&self) -> usize {
-        let doors = self.doors.borrow();
+        let doors = self.network.doors.borrow();
         doors.iter().flat_map(|door| &door.stale).filter(|is_stale| is_stale.get()).count()
     }
 
     /// A token has named a key that this listener does not know. For shard 0, which looks for new ones.
     pub(crate) fn miss_token_key(&self, listener: &str) {
-        let doors = self.doors.borrow();
+        let doors = self.network.doors.borrow();
         if let Some(tokens) =
             doors.iter().find(|it| it.name == listener).and_then(|it| it.tokens.as_ref())
         {

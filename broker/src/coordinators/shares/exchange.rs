@@ -42,7 +42,8 @@ pub(crate) async fn exchange(
     partitions: &[TopicPartition],
     client: &Rc<Patience>,
 ) -> Exchanged {
-    let may_go = client.has_caught_up.get() && shard.fetch_memory.free() >= AWAY_BYTES_MAX as u64;
+    let may_go =
+        client.has_caught_up.get() && shard.reads.fetch_memory.free() >= AWAY_BYTES_MAX as u64;
     let exchanged = match only_home(shard, partitions) {
         Some(home) if home != shard.id && may_go => {
             let brought = away(shard, home, (acks, &demand), partitions, client).await;
@@ -103,7 +104,7 @@ async fn here(
         }
         owed.0.push((share, change));
     }
-    makes_room |= !urgent.is_empty() && shard.waiting_fetches.get() > 0;
+    makes_room |= !urgent.is_empty() && shard.reads.waiting_fetches.get() > 0;
     let (owed, urgent) = (Rc::new(owed), acknowledge(shard, who, urgent));
     if makes_room {
         // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
@@ -160,5 +161,5 @@ async fn away(
         ),
     };
     let bytes: usize = parts.iter().map(|part| part.bytes).sum();
-    Exchanged { acks, parts, loan: Some(shard.fetch_memory.acquire(bytes as u64).await) }
+    Exchanged { acks, parts, loan: Some(shard.reads.fetch_memory.acquire(bytes as u64).await) }
 }

@@ -126,7 +126,7 @@ pub(super) async fn fetch(
     let most = demand.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
     let mut waited = false;
     loop {
-        let mut loan = shard.fetch_memory.acquire(most).await;
+        let mut loan = shard.reads.fetch_memory.acquire(most).await;
         let parts = take_all(shard, demand, partitions, was_reader || waited).await;
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
         let any = |part: &Part| !part.is_empty() || part.seen.has_left || part.seen.is_too_large;
@@ -138,19 +138,19 @@ pub(super) async fn fetch(
             return (parts, Some(loan));
         }
         drop(loan);
-        if shard.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
+        if shard.reads.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
             return (parts, None);
         }
         if !waited {
             waited = true;
             shard.metrics.add(Count::FetchWaits, 1);
         }
-        shard.waiting_fetches.set(shard.waiting_fetches.get() + 1);
+        shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() + 1);
         let again = parts.iter().filter_map(|part| part.seen.again_at);
         let deadline = again.fold(demand.deadline, Nanos::min);
         let news = news(shard, &demand.who.group, (partitions, &parts), deadline, owed);
         until_news(shard, news, (deadline, client)).await;
-        shard.waiting_fetches.set(shard.waiting_fetches.get() - 1);
+        shard.reads.waiting_fetches.set(shard.reads.waiting_fetches.get() - 1);
         if client.has_left() {
             return (parts, None);
         }

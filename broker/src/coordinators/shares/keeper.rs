@@ -176,7 +176,7 @@ async fn ask(
             let partitions = vec![ReadStatePartition { partition, leader_epoch }];
             let topics = vec![ReadStateTopic { topic_id, partitions }];
             let request = ReadShareGroupStateRequest { group_id, topics };
-            let read = shard.peers.ask(shard, leader, &request, |response| {
+            let read = shard.network.peers.ask(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
                 all.last().map_or(empty, |it| {
                     let kept = Kept { start: it.start_offset, batches: it.state_batches };
@@ -196,7 +196,7 @@ async fn ask(
             }];
             let topics = vec![WriteStateTopic { topic_id, partitions }];
             let request = WriteShareGroupStateRequest { group_id, topics };
-            let written = shard.peers.ask(shard, leader, &request, |response| {
+            let written = shard.network.peers.ask(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
                 all.last().map_or(empty, |it| good(it.error_code, (None, 0)))
             });
@@ -206,7 +206,7 @@ async fn ask(
             let partitions = vec![DeleteStatePartition { partition }];
             let topics = vec![DeleteStateTopic { topic_id, partitions }];
             let request = DeleteShareGroupStateRequest { group_id, topics };
-            let written = shard.peers.ask(shard, leader, &request, |response| {
+            let written = shard.network.peers.ask(shard, leader, &request, |response| {
                 let all = response.results.into_iter().flat_map(|topic| topic.partitions);
                 all.last().map_or(empty, |it| good(it.error_code, (None, 0)))
             });

@@ -186,7 +186,7 @@ async fn ask_broker(
         transactions: vec![transaction],
         ..AddPartitionsToTxnRequest::default()
     };
-    let asked = shard.peers.ask(shard, leader, &request, |response| {
+    let asked = shard.network.peers.ask(shard, leader, &request, |response| {
         let mut told = BTreeMap::new();
         for topic in response.results_by_transaction.iter().flat_map(|it| &it.topic_results) {
             for one in &topic.results_by_partition {

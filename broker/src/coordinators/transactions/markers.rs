@@ -151,7 +151,7 @@ async fn write_there(
         transaction_version: if end.raises_epoch { 2 } else { 0 },
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let asked = shard.peers.ask(shard, leader, &request, |response| {
+    let asked = shard.network.peers.ask(shard, leader, &request, |response| {
         let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
         let codes = topics.flat_map(|topic| topic.partitions).map(|one| match one.error_code {
             ErrorCode::None => Ok(()),

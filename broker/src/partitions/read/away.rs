@@ -49,16 +49,16 @@ impl<T: Send + 'static> Away<T> {
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<Shard>, CalledOff) -> F + Send + 'static,
     {
-        let number = shard.away_waits.next.get();
-        shard.away_waits.next.set(number + 1);
+        let number = shard.reads.away_waits.next.get();
+        shard.reads.away_waits.next.set(number + 1);
         let key = (shard.id, number);
         let asked = shard.send(home, move |there: Rc<Shard>| {
             // At once, so that calling it off finds it.
             let (sender, called_off) = oneshot();
-            there.away_waits.begun.borrow_mut().insert(key, sender);
+            there.reads.away_waits.begun.borrow_mut().insert(key, sender);
             async move {
                 let given = work(Rc::clone(&there), called_off).await;
-                there.away_waits.begun.borrow_mut().remove(&key);
+                there.reads.away_waits.begun.borrow_mut().remove(&key);
                 given
             }
         });
@@ -87,7 +87,7 @@ impl<T> Away<T> {
         // It goes the way the question went, and arrives behind it. Nobody awaits an answer, and a shard that has no room
         // for it ends the wait by its deadline.
         drop(self.shard.send(self.home, move |there| {
-            there.away_waits.begun.borrow_mut().remove(&key);
+            there.reads.away_waits.begun.borrow_mut().remove(&key);
             async {}
         }));
     }

@@ -68,7 +68,7 @@ async fn accept(
     listener: &Listener,
     identity: &Identity,
 ) -> Result<Open, NotAdmitted> {
-    let accepted = tls::accept(&shard.world, stream, identity, &shard.handshakes).await?;
+    let accepted = tls::accept(&shard.world, stream, identity, &shard.network.handshakes).await?;
     let principal = match &accepted.certificate {
         None => Principal::anonymous(),
         Some(certificate) => {

@@ -208,7 +208,7 @@ impl Pulse {
     /// Nobody has to be proven any more.
     pub(crate) fn admit(&self) {
         if self.entry.stranger_since.take().is_some() {
-            self.shard.registry.strangers.borrow_mut().remove(&self.id);
+            self.shard.network.connections.strangers.borrow_mut().remove(&self.id);
         }
     }
 
@@ -226,6 +226,6 @@ impl Pulse {
 
 impl Drop for Pulse {
     fn drop(&mut self) {
-        self.shard.registry.leave(self.id, self.ip);
+        self.shard.network.connections.leave(self.id, self.ip);
     }
 }

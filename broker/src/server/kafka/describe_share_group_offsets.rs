@@ -166,7 +166,7 @@ async fn end(shard: &Rc<Shard>, image: &Image, id: TopicPartition) -> Result<i64
         let version = protocol::kafka::Api::ListOffsets.newest().number;
         return read(list_offsets::respond(shard, &request, version, &BTreeSet::new()).await);
     }
-    shard.peers.ask(shard, leader, &request, read).await?
+    shard.network.peers.ask(shard, leader, &request, read).await?
 }
 
 /// Adds what members have in flight; where that cannot be learned now, it is left out.
@@ -193,7 +193,8 @@ async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGrou
         let found = if leader == shard.node.broker_id {
             found(&work(shard, &request).await)
         } else {
-            let asked = shard.peers.ask(shard, leader, &request, |response| found(&response));
+            let asked =
+                shard.network.peers.ask(shard, leader, &request, |response| found(&response));
             asked.await.unwrap_or_default()
         };
         for topic in &mut group.topics {
