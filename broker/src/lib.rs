@@ -43,6 +43,7 @@ mod cluster {
 mod coordinators {
     pub(crate) mod engine;
     pub(crate) mod groups;
+    pub(crate) mod internal_topics;
     pub(crate) mod shares;
     pub(crate) mod transactions;
 }

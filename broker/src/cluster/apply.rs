@@ -15,7 +15,7 @@ use runtime::{Map, ShardId};
 use storage::LogConfig;
 
 use crate::controller::decide::ChangeError;
-use crate::coordinators::{groups, shares, transactions};
+use crate::coordinators::internal_topics;
 use crate::partitions::partition::Partition;
 use crate::shard::settings;
 use crate::shard::view::Next;
@@ -170,8 +170,9 @@ impl Shard {
             for (index, _) in topic.indexed() {
                 self.let_go(topic, TopicPartition { topic: topic.id, index });
             }
-            self.groups.forget_topic(self, &topic.name);
-            self.shares.forget_topic(self, topic.id);
+            for handler in internal_topics::all(self) {
+                handler.topic_deleted(self, topic);
+            }
         }
         self.take_part(changes.partitions.iter().copied());
         self.reconfigure(&changes);
@@ -231,12 +232,8 @@ impl Shard {
                 partition.configure(config);
                 partition.seat(self, placed);
                 self.adopt(Rc::clone(&partition));
-                if *topic.name == *groups::TOPIC {
-                    self.groups.lead(self, partition);
-                } else if *topic.name == *transactions::TOPIC {
-                    self.transactions.lead(self, partition);
-                } else if *topic.name == *shares::TOPIC {
-                    self.shares.lead(self, partition);
+                if let Some(handler) = internal_topics::find(self, &topic.name) {
+                    handler.lead(self, partition);
                 }
             }
             Some(leader) => {
@@ -256,12 +253,8 @@ impl Shard {
         if self.disown(id).is_none() {
             return;
         }
-        if *topic.name == *groups::TOPIC {
-            self.groups.resign(id.index);
-        } else if *topic.name == *transactions::TOPIC {
-            self.transactions.resign(id.index);
-        } else if *topic.name == *shares::TOPIC {
-            self.shares.resign(id.index);
+        if let Some(handler) = internal_topics::find(self, &topic.name) {
+            handler.resign(id.index);
         }
     }
 

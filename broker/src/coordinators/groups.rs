@@ -9,6 +9,7 @@
 
 use std::rc::Rc;
 
+use metadata::Topic;
 use protocol::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use runtime::sync::OneReceiver;
 use state_machines::groups::{classic, consumer, share, streams};
@@ -17,6 +18,7 @@ use storage::TransactionEnd;
 use crate::config::BrokerConfig;
 use crate::controller::topics::{self, InternalTopic};
 use crate::coordinators::engine::{self, Homes};
+use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use home::{Group, GroupsOf, Home};
@@ -72,21 +74,6 @@ impl Groups {
         Self { settings: Rc::new(Settings::new(config)), homes: Homes::default() }
     }
 
-    /// A partition of [`TOPIC`] is led here from now on: its groups are loaded and served.
-    pub(crate) fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
-        self.homes.lead(shard, partition, GroupsOf::new(&self.settings));
-    }
-
-    /// Another broker leads this partition of [`TOPIC`] from now on.
-    pub(crate) fn resign(&self, partition: PartitionIndex) {
-        self.homes.resign(partition);
-    }
-
-    /// The broker stops: clients that wait are sent away.
-    pub(crate) fn stop(&self) {
-        self.homes.stop();
-    }
-
     /// Writes down in a partition of [`TOPIC`] that a producer's transaction has ended. The answer comes once that is on every
     /// replica that counts.
     ///
@@ -101,16 +88,37 @@ impl Groups {
         Ok(self.homes.get(partition)?.end_transaction(shard, end))
     }
 
-    /// What was read of a topic that is gone counts no more.
-    pub(crate) fn forget_topic(&self, shard: &Shard, name: &str) {
-        for home in self.homes.all() {
-            expire::forget_topic(&home, shard, name);
-        }
-    }
-
     /// How many groups are known here.
     pub(crate) fn len(&self) -> usize {
         self.homes.all().iter().map(|home| home.machine.groups.borrow().len()).sum()
+    }
+}
+
+impl InternalTopicHandler for Groups {
+    fn topic(&self) -> &'static str {
+        TOPIC
+    }
+
+    /// A partition of [`TOPIC`] is led here from now on: its groups are loaded and served.
+    fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
+        self.homes.lead(shard, partition, GroupsOf::new(&self.settings));
+    }
+
+    /// Another broker leads this partition of [`TOPIC`] from now on.
+    fn resign(&self, partition: PartitionIndex) {
+        self.homes.resign(partition);
+    }
+
+    /// What was read of a topic that is gone counts no more.
+    fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
+        for home in self.homes.all() {
+            expire::forget_topic(&home, shard, &topic.name);
+        }
+    }
+
+    /// The broker stops: clients that wait are sent away.
+    fn stop(&self) {
+        self.homes.stop();
     }
 }
 

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use metadata::Topic;
 use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 use runtime::{ShardId, TaskClass};
 use state_machines::shares::window;
@@ -25,6 +26,7 @@ use crate::config::BrokerConfig;
 use crate::controller::topics::{self, InternalTopic};
 use crate::coordinators::engine::timers::Timers;
 use crate::coordinators::engine::{self, Homes};
+use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use partition::SharePartition;
@@ -87,30 +89,6 @@ impl Shares {
             group_settings: RefCell::default(),
             runs: Cell::new(false),
         }
-    }
-
-    /// A partition of [`TOPIC`] is led here from now on: its states are loaded and served.
-    pub(crate) fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
-        self.homes.lead(shard, partition, StatesOf::default());
-    }
-
-    /// Another broker leads this partition of [`TOPIC`] from now on.
-    pub(crate) fn resign(&self, partition: PartitionIndex) {
-        self.homes.resign(partition);
-    }
-
-    /// A topic is gone, and what groups knew of it.
-    pub(crate) fn forget_topic(&self, shard: &Shard, topic: TopicId) {
-        self.partitions.borrow_mut().retain(|key, _| key.partition.topic != topic);
-        for home in self.homes.all() {
-            home.forget_topic(shard, topic);
-        }
-    }
-
-    /// The broker stops.
-    pub(crate) fn stop(&self) {
-        self.timers.close();
-        self.homes.stop();
     }
 
     /// What a group knows of a partition that is led here; its state is read if that was not done yet.
@@ -201,6 +179,36 @@ impl Shares {
             Some((one.partition.high_watermark() - kept.start - kept.finished()).max(0))
         };
         self.partitions.borrow().values().filter_map(lag).sum()
+    }
+}
+
+impl InternalTopicHandler for Shares {
+    fn topic(&self) -> &'static str {
+        TOPIC
+    }
+
+    /// A partition of [`TOPIC`] is led here from now on: its states are loaded and served.
+    fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
+        self.homes.lead(shard, partition, StatesOf::default());
+    }
+
+    /// Another broker leads this partition of [`TOPIC`] from now on.
+    fn resign(&self, partition: PartitionIndex) {
+        self.homes.resign(partition);
+    }
+
+    /// A topic is gone, and what groups knew of it.
+    fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
+        self.partitions.borrow_mut().retain(|key, _| key.partition.topic != topic.id);
+        for home in self.homes.all() {
+            home.forget_topic(shard, topic.id);
+        }
+    }
+
+    /// The broker stops.
+    fn stop(&self) {
+        self.timers.close();
+        self.homes.stop();
     }
 }
 

@@ -19,6 +19,7 @@ use state_machines::transactions::transaction;
 use crate::config::BrokerConfig;
 use crate::controller::topics::{self, InternalTopic};
 use crate::coordinators::engine::{self, Homes};
+use crate::coordinators::internal_topics::InternalTopicHandler;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use home::TransactionsOf;
@@ -57,21 +58,6 @@ impl Transactions {
         }
     }
 
-    /// A partition of [`TOPIC`] is led here from now on: its ids are loaded and served.
-    pub(crate) fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
-        self.homes.lead(shard, partition, TransactionsOf::new(&self.settings));
-    }
-
-    /// Another broker leads this partition of [`TOPIC`] from now on.
-    pub(crate) fn resign(&self, partition: PartitionIndex) {
-        self.homes.resign(partition);
-    }
-
-    /// The broker stops: clients that wait are sent away.
-    pub(crate) fn stop(&self) {
-        self.homes.stop();
-    }
-
     /// How many transactions are open here.
     pub(crate) fn open(&self) -> usize {
         self.open.len()
@@ -80,6 +66,27 @@ impl Transactions {
     /// How many transactional ids are known here.
     pub(crate) fn len(&self) -> usize {
         self.homes.all().iter().map(|home| home.machine.len()).sum()
+    }
+}
+
+impl InternalTopicHandler for Transactions {
+    fn topic(&self) -> &'static str {
+        TOPIC
+    }
+
+    /// A partition of [`TOPIC`] is led here from now on: its ids are loaded and served.
+    fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
+        self.homes.lead(shard, partition, TransactionsOf::new(&self.settings));
+    }
+
+    /// Another broker leads this partition of [`TOPIC`] from now on.
+    fn resign(&self, partition: PartitionIndex) {
+        self.homes.resign(partition);
+    }
+
+    /// The broker stops: clients that wait are sent away.
+    fn stop(&self) {
+        self.homes.stop();
     }
 }
 

@@ -25,6 +25,7 @@ use storage::{Log, Manifest, Store, StoreConfig};
 use crate::cluster::link::{Link, find_cluster};
 use crate::config::{BrokerConfig, Membership, Serving, StartError};
 use crate::controller::decide::{agree_on_key, finalize_features};
+use crate::coordinators::internal_topics;
 use crate::lifecycle::directory;
 use crate::lifecycle::listeners::{self, Prepared};
 use crate::lifecycle::{jwks, users};
@@ -477,9 +478,9 @@ impl Shard {
     async fn stop_serving(self: &Rc<Self>) {
         self.stop();
         // Members that wait for others would keep their connections.
-        self.groups.stop();
-        self.transactions.stop();
-        self.shares.stop();
+        for handler in internal_topics::all(self) {
+            handler.stop();
+        }
         for listener in self.network.listeners.borrow_mut().drain(..) {
             listener.close();
         }
