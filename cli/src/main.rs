@@ -1,48 +1,133 @@
 //! `corelog`: the one binary.
 #![expect(clippy::print_stderr, reason = "this is a command line tool")]
 
-mod acl;
-mod args;
-mod base64;
-mod bench;
-mod broker;
-mod cluster;
-mod consume;
-mod coordinator;
-mod dev;
-mod doctor;
-mod error;
-mod group;
-mod health;
-mod input;
-mod instant;
-mod log;
-mod logs;
-mod members;
-mod notify;
-mod ordinal;
-mod output;
-mod produce;
-mod progress;
-mod reach;
-mod serve;
-mod settings;
-mod size;
-mod topic;
-mod transaction;
-mod unread;
-mod user;
+/// One module for each subcommand.
+mod commands {
+    pub(crate) mod acl;
+    pub(crate) mod bench;
+    pub(crate) mod broker;
+    pub(crate) mod cluster;
+    pub(crate) mod consume;
+    pub(crate) mod coordinator;
+    pub(crate) mod dev;
+    pub(crate) mod doctor;
+    pub(crate) mod group;
+    pub(crate) mod health;
+    pub(crate) mod log;
+    pub(crate) mod produce;
+    pub(crate) mod topic;
+    pub(crate) mod transaction;
+    pub(crate) mod user;
+}
+
+/// Code that the subcommands share. It imports no subcommand (`ci/src/layers.rs`).
+mod support {
+    pub(crate) mod args;
+    pub(crate) mod base64;
+    pub(crate) mod configs;
+    pub(crate) mod error;
+    pub(crate) mod input;
+    pub(crate) mod instant;
+    pub(crate) mod logs;
+    pub(crate) mod members;
+    pub(crate) mod notify;
+    pub(crate) mod ordinal;
+    pub(crate) mod output;
+    pub(crate) mod password;
+    pub(crate) mod print;
+    pub(crate) mod progress;
+    pub(crate) mod reach;
+    pub(crate) mod serve;
+    pub(crate) mod settings;
+    pub(crate) mod size;
+    pub(crate) mod start;
+    pub(crate) mod unread;
+}
+
 mod verify;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{Parser, Subcommand};
 
-use crate::args::{Cli, Command};
-use crate::error::CliError;
+use crate::commands::acl::{self, AclCommand};
+use crate::commands::bench::{self, BenchCommand};
+use crate::commands::broker::{self, BrokerArgs};
+use crate::commands::cluster::{self, ClusterCommand};
+use crate::commands::consume::{self, ConsumeArgs};
+use crate::commands::coordinator::{self, CoordinatorArgs};
+use crate::commands::dev::{self, DevArgs};
+use crate::commands::doctor::{self, DoctorArgs};
+use crate::commands::group::{self, GroupCommand};
+use crate::commands::health::{self, HealthArgs};
+use crate::commands::log::{self, LogCommand};
+use crate::commands::produce::{self, ProduceArgs};
+use crate::commands::topic::{self, TopicCommand};
+use crate::commands::transaction::{self, TransactionCommand};
+use crate::commands::user::{self, UserCommand};
+use crate::support::error::CliError;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// A Kafka-compatible streaming broker that acknowledges a record only once it is on disk.
+#[derive(Debug, Parser)]
+#[command(name = "corelog", version, propagate_version = true, max_term_width = 100)]
+#[command(arg_required_else_help = true, disable_help_subcommand = true)]
+#[command(after_help = "\
+Examples:
+  corelog dev
+  corelog topic create orders --partitions 8
+  echo 'hello' | corelog produce orders
+  corelog consume orders --exit")]
+struct Cli {
+    /// What to do.
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// Every subcommand.
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a broker for this machine: one process, no setup.
+    Dev(DevArgs),
+    /// Run a coordinator: a member of the Raft quorum that manages a cluster.
+    Coordinator(CoordinatorArgs),
+    /// Run a broker of a cluster.
+    Broker(BrokerArgs),
+    /// Check the health of a broker on this machine.
+    Health(HealthArgs),
+    /// Say what is slow or missing on this machine, and what to do.
+    Doctor(DoctorArgs),
+    /// Create, list, describe, change and delete topics.
+    #[command(subcommand, arg_required_else_help = true)]
+    Topic(TopicCommand),
+    /// List, describe, reset and delete consumer groups.
+    #[command(subcommand, arg_required_else_help = true)]
+    Group(GroupCommand),
+    /// Manage ACLs and explain authorization decisions.
+    #[command(subcommand, arg_required_else_help = true)]
+    Acl(AclCommand),
+    /// List, describe and abort transactions, and find those that hang.
+    #[command(subcommand, arg_required_else_help = true)]
+    Transaction(TransactionCommand),
+    /// Describe the cluster, move replicas, elect leaders.
+    #[command(subcommand, arg_required_else_help = true)]
+    Cluster(ClusterCommand),
+    /// Give users passwords, list and remove them.
+    #[command(subcommand, arg_required_else_help = true)]
+    User(UserCommand),
+    /// Write records from standard input to a topic.
+    Produce(ProduceArgs),
+    /// Read records of a topic to standard output.
+    Consume(ConsumeArgs),
+    /// Inspect a data directory offline.
+    #[command(subcommand, arg_required_else_help = true)]
+    Log(LogCommand),
+    /// Put a broker under load and measure it.
+    #[command(subcommand, arg_required_else_help = true)]
+    Bench(BenchCommand),
+}
 
 fn main() -> ExitCode {
     let command = Cli::parse().command;
@@ -78,4 +163,16 @@ fn run(command: Command) -> Result<ExitCode, CliError> {
         Command::Bench(command) => bench::run(command, &mut std::io::stdout().lock())?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::Cli;
+
+    #[test]
+    fn no_command_has_two_flags_of_one_name() {
+        Cli::command().debug_assert();
+    }
 }

@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 
 use self::manifest::Manifest;
 use self::tree::Explained;
-use crate::progress::Progress;
+use crate::support::progress::Progress;
 
 /// A contradiction to the format.
 #[derive(Debug, Clone, PartialEq, Eq)]

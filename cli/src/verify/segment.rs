@@ -9,7 +9,7 @@ use super::overlay::{Overlay, SegmentBytes};
 use super::replay::Replica;
 use super::tree::{Explained, entries_of};
 use super::{CannotCheck, Directory, Report};
-use crate::progress::Progress;
+use crate::support::progress::Progress;
 
 const BLOCK: u64 = 4096;
 const HEADER_BYTES: usize = 61;

@@ -1,0 +1,391 @@
+//! `corelog acl`: list, add, remove, explain and apply rules that say who may do what.
+
+use std::io::Write;
+
+use clap::{Args, Subcommand};
+use client::acl::{
+    ANY, Acl, AclFilter, CLUSTER, Entry, Operation, Pattern, PatternFilter, Permission,
+    ResourceType,
+};
+use client::{Admin, Cluster};
+
+use crate::support::args::ClusterArgs;
+use crate::support::error::CliError;
+use crate::support::print::{new_table, say};
+use crate::support::reach::{cluster_config, with_cluster};
+
+mod apply;
+mod explain;
+
+/// What to do with rules.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AclCommand {
+    /// List rules.
+    #[command(after_help = "\
+Examples:
+  corelog acl list
+  corelog acl list --topic orders          every rule that counts for this topic
+  corelog acl list --principal User:alice
+  corelog acl list --toml > rules.toml     to change, and give to 'acl apply'")]
+    List(ListArgs),
+    /// Allow or deny something. Takes effect immediately, on open connections too.
+    #[command(after_help = "\
+Examples:
+  corelog acl add --allow User:alice --operation write --topic orders
+  corelog acl add --allow User:alice --operation read --topic orders- --prefixed    all with this prefix
+  corelog acl add --allow User:alice --operation read --group billing
+  corelog acl add --allow 'User:*' --operation describe --topic '*'
+  corelog acl add --deny User:bob --host 10.0.0.7 --operation all --topic orders")]
+    Add(AddArgs),
+    /// Remove the matching rules and show them.
+    #[command(after_help = "\
+Examples:
+  corelog acl remove --allow User:alice --operation write --topic orders
+  corelog acl remove --principal User:alice      all about her")]
+    Remove(RemoveArgs),
+    /// Show whether a principal may do something, which rule decides, and what would change it.
+    #[command(after_help = "\
+Examples:
+  corelog acl explain alice write topic:orders
+  corelog acl explain alice read group:billing --host 10.0.0.7
+  corelog acl explain alice create cluster")]
+    Explain(explain::ExplainArgs),
+    /// Have exactly the rules of a file: shows what is added and removed, and does it.
+    #[command(after_help = "\
+The file:
+  [[rule]]
+  allow = [\"User:alice\", \"User:bob\"]     # or deny
+  operations = [\"read\", \"describe\"]
+  topic = \"orders\"                        # or group, transactional-id, cluster = true
+  # prefixed = true                       # every name that begins so
+  # host = \"10.0.0.7\"                     # else from anywhere
+
+Examples:
+  corelog acl apply rules.toml --dry-run
+  corelog acl apply rules.toml
+  corelog acl apply more.toml --keep      removes nothing")]
+    Apply(apply::ApplyArgs),
+}
+
+/// A resource by its kind and name.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ResourceArgs {
+    /// A topic; '*' is every topic.
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// A consumer group; '*' is every group.
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// A transactional id; '*' is every one.
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// The cluster as a whole.
+    #[arg(long = "cluster")]
+    cluster_wide: bool,
+    /// Treat the name as a prefix.
+    #[arg(long)]
+    prefixed: bool,
+}
+
+/// `acl list`.
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    resource: ResourceArgs,
+    /// Only rules about this user.
+    #[arg(long, value_name = "User:NAME")]
+    principal: Option<String>,
+    /// One JSON object per line.
+    #[arg(long, conflicts_with = "toml")]
+    json: bool,
+    /// As a file for 'acl apply'.
+    #[arg(long)]
+    toml: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Who, and what.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RuleArgs {
+    /// Principal to allow; may be given more than once. 'User:*' is all users.
+    #[arg(long, value_name = "User:NAME")]
+    allow: Vec<String>,
+    /// Principal to deny; overrides any rule that allows.
+    #[arg(long, value_name = "User:NAME")]
+    deny: Vec<String>,
+    /// What: read, write, create, delete, alter, describe, alter-configs, describe-configs, all ...
+    #[arg(long, value_name = "OPERATION,...", value_delimiter = ',', value_parser = operation)]
+    operation: Vec<Operation>,
+    /// From which address [default: any].
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+}
+
+/// `acl add`.
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    #[command(flatten)]
+    rule: RuleArgs,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `acl remove`.
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    rule: RuleArgs,
+    /// Whom the rules are about, whether they allow or deny.
+    #[arg(long, value_name = "User:NAME", conflicts_with_all = ["allow", "deny"])]
+    principal: Option<String>,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl AclCommand {
+    fn cluster(&self) -> &ClusterArgs {
+        match self {
+            Self::List(args) => &args.cluster,
+            Self::Add(args) => &args.cluster,
+            Self::Remove(args) => &args.cluster,
+            Self::Explain(args) => &args.cluster,
+            Self::Apply(args) => &args.cluster,
+        }
+    }
+}
+
+/// Runs the command and writes what it says to `out`.
+pub(crate) fn run(command: AclCommand, out: &mut dyn Write) -> Result<(), CliError> {
+    let config = cluster_config(command.cluster())?;
+    with_cluster(config, async |cluster: Cluster| {
+        let admin = Admin::new(&cluster);
+        match command {
+            AclCommand::List(args) => list(&admin, &args, out).await,
+            AclCommand::Add(args) => add(&admin, &args, out).await,
+            AclCommand::Remove(args) => remove(&admin, &args, out).await,
+            AclCommand::Explain(args) => explain::run(&admin, &args, out).await,
+            AclCommand::Apply(args) => apply::run(&admin, &args, out).await,
+        }
+    })
+}
+
+/// An operation as people and as Kafka's tools write it.
+fn operation(text: &str) -> Result<Operation, String> {
+    let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
+    let found = Operation::ALL.iter().find(|one| plain(one.word()) == plain(text));
+    found.copied().ok_or_else(|| {
+        let words: Vec<&str> = Operation::ALL.iter().map(|one| one.word()).collect();
+        format!("there are {}", words.join(", "))
+    })
+}
+
+/// `alice` is `User:alice`.
+fn principal(text: &str) -> String {
+    if text.contains(':') { text.to_owned() } else { format!("User:{text}") }
+}
+
+impl ResourceArgs {
+    /// The resources that are named, each by kind and name.
+    fn named(&self) -> Vec<(ResourceType, &str)> {
+        let cluster = self.cluster_wide.then_some(CLUSTER);
+        let all = [
+            (ResourceType::Topic, self.topic.as_deref()),
+            (ResourceType::Group, self.group.as_deref()),
+            (ResourceType::TransactionalId, self.transactional_id.as_deref()),
+            (ResourceType::Cluster, cluster),
+        ];
+        all.into_iter().filter_map(|(kind, name)| Some((kind, name?))).collect()
+    }
+
+    /// How their names are meant; refuses what means something else than it looks.
+    fn pattern(&self) -> Result<Pattern, CliError> {
+        if !self.prefixed {
+            return Ok(Pattern::Literal);
+        }
+        match self.named().iter().find(|(_, name)| *name == ANY) {
+            Some((kind, _)) => Err(CliError::Usage(format!(
+                "'*' with --prefixed means names that begin with an asterisk; for every {kind} leave --prefixed out"
+            ))),
+            None if self.cluster_wide => {
+                Err(CliError::Usage("--prefixed is for names; the cluster has none".to_owned()))
+            }
+            None => Ok(Pattern::Prefixed),
+        }
+    }
+}
+
+async fn list(admin: &Admin, args: &ListArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let principal = args.principal.as_deref().map(principal);
+    let mut acls = Vec::new();
+    let named = args.resource.named();
+    let pattern = match args.resource.pattern()? {
+        Pattern::Prefixed => PatternFilter::Only(Pattern::Prefixed),
+        // What counts for a name, not what is written like it.
+        Pattern::Literal => PatternFilter::Match,
+    };
+    for (kind, name) in &named {
+        let (resource, name) = (Some(*kind), Some((*name).to_owned()));
+        let filter = AclFilter {
+            resource,
+            pattern,
+            name,
+            principal: principal.clone(),
+            ..AclFilter::default()
+        };
+        acls.extend(admin.list_acls(&filter).await?);
+    }
+    if named.is_empty() {
+        acls = admin.list_acls(&AclFilter { principal, ..AclFilter::default() }).await?;
+    }
+    if args.toml {
+        return say(out, apply::to_toml(&acls)?.trim_end());
+    }
+    show(&acls, args.json, out)
+}
+
+/// Writes rules, one a line.
+fn show(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError> {
+    if as_json {
+        for acl in acls {
+            let line = serde_json::json!({
+                "permission": acl.entry.permission.word(),
+                "principal": acl.entry.principal,
+                "host": acl.entry.host,
+                "operation": acl.entry.operation.word(),
+                "resource": acl.resource.word(),
+                "name": acl.name,
+                "pattern": acl.pattern.word(),
+            });
+            say(out, &line.to_string())?;
+        }
+        return Ok(());
+    }
+    let mut table =
+        new_table(&["RULE", "PRINCIPAL", "HOST", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
+    for Acl { resource, pattern, name, entry } in acls {
+        table.add_row([
+            entry.permission.word(),
+            &entry.principal,
+            &entry.host,
+            entry.operation.word(),
+            resource.word(),
+            name,
+            pattern.word(),
+        ]);
+    }
+    say(out, &table.trim_fmt())
+}
+
+async fn add(admin: &Admin, args: &AddArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let acls = rules(&args.rule, &args.resource)?;
+    admin.create_acls(&acls).await?;
+    for acl in &acls {
+        say(out, &format!("added: {acl}"))?;
+    }
+    Ok(())
+}
+
+/// Each user with each operation on each resource.
+fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError> {
+    let missing = |what: &str| Err(CliError::Usage(what.to_owned()));
+    let (pattern, named) = (resource.pattern()?, resource.named());
+    if rule.allow.is_empty() && rule.deny.is_empty() {
+        return missing("specify a principal: --allow User:NAME or --deny User:NAME");
+    }
+    if rule.operation.is_empty() {
+        return missing("specify an operation: --operation read, write, all ...");
+    }
+    if named.is_empty() {
+        return missing("specify a resource: --topic, --group, --transactional-id or --cluster");
+    }
+    let allowed = rule.allow.iter().map(|who| (who, Permission::Allow));
+    let denied = rule.deny.iter().map(|who| (who, Permission::Deny));
+    let mut acls = Vec::new();
+    for (who, permission) in allowed.chain(denied) {
+        for &operation in &rule.operation {
+            for &(resource, name) in &named {
+                let entry = Entry {
+                    principal: principal(who),
+                    host: rule.host.clone().unwrap_or_else(|| ANY.to_owned()),
+                    operation,
+                    permission,
+                };
+                acls.push(Acl { resource, pattern, name: name.to_owned(), entry });
+            }
+        }
+    }
+    if let Some(acl) = acls.iter().find(|acl| !makes_sense(acl)) {
+        let words: Vec<&str> = acl.resource.operations().iter().map(|one| one.word()).collect();
+        return Err(CliError::Usage(format!(
+            "nothing can be {} on a {}; there are all, {}",
+            acl.entry.operation,
+            acl.resource,
+            words.join(", ")
+        )));
+    }
+    Ok(acls)
+}
+
+/// Whether the operation exists for this kind of resource.
+fn makes_sense(acl: &Acl) -> bool {
+    let operation = acl.entry.operation;
+    operation == Operation::All || acl.resource.operations().contains(&operation)
+}
+
+async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let filters = filters(args)?;
+    let removed = admin.delete_acls(&filters).await?;
+    for acl in &removed {
+        say(out, &format!("removed: {acl}"))?;
+    }
+    if removed.is_empty() {
+        return Err(CliError::Unfinished(
+            "no rule matches; 'corelog acl list' shows all".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// What is not said may be anything, but something has to be said.
+fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
+    let (rule, pattern, named) = (&args.rule, args.resource.pattern()?, args.resource.named());
+    let whom = |who: &Vec<String>, permission| {
+        let one = move |who: &String| (Some(principal(who)), Some(permission));
+        who.iter().map(one).collect::<Vec<_>>()
+    };
+    let mut principals = whom(&rule.allow, Permission::Allow);
+    principals.extend(whom(&rule.deny, Permission::Deny));
+    principals.extend(args.principal.iter().map(|who| (Some(principal(who)), None)));
+    if principals.is_empty() && named.is_empty() {
+        let what =
+            "say which rules: by --allow, --deny, --principal, or the resource they are about";
+        return Err(CliError::Usage(what.to_owned()));
+    }
+    if principals.is_empty() {
+        principals.push((None, None));
+    }
+    let or_any = |count: usize| count.max(1);
+    let mut filters = Vec::new();
+    for (who, permission) in &principals {
+        for operation in 0..or_any(rule.operation.len()) {
+            for resource in 0..or_any(named.len()) {
+                let named = named.get(resource);
+                filters.push(AclFilter {
+                    resource: named.map(|(kind, _)| *kind),
+                    pattern: named.map_or(PatternFilter::Any, |_| PatternFilter::Only(pattern)),
+                    name: named.map(|(_, name)| (*name).to_owned()),
+                    principal: who.clone(),
+                    host: rule.host.clone(),
+                    operation: rule.operation.get(operation).copied(),
+                    permission: *permission,
+                });
+            }
+        }
+    }
+    Ok(filters)
+}

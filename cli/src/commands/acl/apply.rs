@@ -1,0 +1,231 @@
+//! `corelog acl apply`: rules as a file, and the cluster made to have just these.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::path::PathBuf;
+
+use clap::Args;
+use client::Admin;
+use client::acl::{
+    ANY, Acl, AclFilter, CLUSTER, Entry, Pattern, PatternFilter, Permission, ResourceType,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{ResourceArgs, RuleArgs, operation, rules};
+use crate::support::args::ClusterArgs;
+use crate::support::error::CliError;
+use crate::support::print::say;
+use crate::support::settings::in_one_line;
+
+/// Rules that travel in one request.
+const AT_ONCE: usize = 1_000;
+
+/// `acl apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// The rules, in TOML.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Only show what would change.
+    #[arg(long)]
+    dry_run: bool,
+    /// Remove no rule that the file does not have.
+    #[arg(long)]
+    keep: bool,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}
+
+/// A file of rules.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    rule: Vec<Rule>,
+}
+
+/// Some rules that have all but the user and the operation in common.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+struct Rule {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    allow: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    deny: Vec<String>,
+    operations: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transactional_id: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    cluster: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    prefixed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
+}
+
+impl Rule {
+    fn acls(&self) -> Result<Vec<Acl>, CliError> {
+        let parse = |text: &String| operation(text).map_err(|known| format!("{text:?}: {known}"));
+        let operations = self.operations.iter().map(parse).collect::<Result<_, _>>();
+        let rule = RuleArgs {
+            allow: self.allow.clone(),
+            deny: self.deny.clone(),
+            operation: operations.map_err(CliError::Usage)?,
+            host: self.host.clone(),
+        };
+        let resource = ResourceArgs {
+            topic: self.topic.clone(),
+            group: self.group.clone(),
+            transactional_id: self.transactional_id.clone(),
+            cluster_wide: self.cluster,
+            prefixed: self.prefixed,
+        };
+        rules(&rule, &resource)
+    }
+}
+
+/// The rules of a file's text.
+fn parse(text: &str) -> Result<BTreeSet<Acl>, String> {
+    let file: File = toml::from_str(text).map_err(|error| in_one_line(&error, text))?;
+    let mut acls = BTreeSet::new();
+    for (number, rule) in (1..).zip(&file.rule) {
+        let found = rule.acls().map_err(|error| format!("rule {number}: {error}"))?;
+        acls.extend(found);
+    }
+    Ok(acls)
+}
+
+/// All of a rule but its operation: resource, name, pattern; permission, principal, host.
+type Head<'a> = (ResourceType, &'a str, Pattern, Permission, &'a str, &'a str);
+
+/// A file that has these rules.
+pub(super) fn to_toml(acls: &[Acl]) -> Result<String, CliError> {
+    // Rules that differ in the operation alone stand together.
+    let mut grouped: BTreeMap<Head<'_>, Vec<String>> = BTreeMap::new();
+    for Acl { resource, pattern, name, entry } in acls {
+        let key =
+            (*resource, name.as_str(), *pattern, entry.permission, &*entry.principal, &*entry.host);
+        grouped.entry(key).or_default().push(entry.operation.to_string());
+    }
+    let mut file = File::default();
+    for ((resource, name, pattern, permission, principal, host), operations) in grouped {
+        let named = |kind| (resource == kind).then(|| name.to_owned());
+        let whom =
+            |which| if permission == which { vec![principal.to_owned()] } else { Vec::new() };
+        if matches!(resource, ResourceType::DelegationToken | ResourceType::User) {
+            return Err(CliError::Usage(format!(
+                "rules about a {resource} have no place in a file"
+            )));
+        }
+        file.rule.push(Rule {
+            allow: whom(Permission::Allow),
+            deny: whom(Permission::Deny),
+            operations,
+            topic: named(ResourceType::Topic),
+            group: named(ResourceType::Group),
+            transactional_id: named(ResourceType::TransactionalId),
+            cluster: resource == ResourceType::Cluster && name == CLUSTER,
+            prefixed: pattern == Pattern::Prefixed,
+            host: (host != ANY).then(|| host.to_owned()),
+        });
+    }
+    toml::to_string(&file).map_err(|error| CliError::Unfinished(error.to_string()))
+}
+
+/// Shows the plan and carries it out. What is new counts before anything is removed, so nobody is shut out in between.
+pub(super) async fn run(
+    admin: &Admin,
+    args: &ApplyArgs,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let text = std::fs::read_to_string(&args.file)
+        .map_err(|error| CliError::File { path: args.file.clone(), error })?;
+    let wanted = parse(&text).map_err(|what| CliError::Config { path: args.file.clone(), what })?;
+    let there: BTreeSet<Acl> = admin.list_acls(&AclFilter::default()).await?.into_iter().collect();
+    let new: Vec<Acl> = wanted.difference(&there).cloned().collect();
+    let old: Vec<Acl> =
+        if args.keep { Vec::new() } else { there.difference(&wanted).cloned().collect() };
+    for acl in &new {
+        say(out, &format!("+ {acl}"))?;
+    }
+    for acl in &old {
+        say(out, &format!("- {acl}"))?;
+    }
+    let (added, removed) = (new.len(), old.len());
+    if args.dry_run {
+        return say(out, &format!("would add {added} and remove {removed}; nothing was changed"));
+    }
+    for some in new.chunks(AT_ONCE) {
+        admin.create_acls(some).await?;
+    }
+    let filters: Vec<AclFilter> = old.into_iter().map(exactly).collect();
+    for some in filters.chunks(AT_ONCE) {
+        admin.delete_acls(some).await?;
+    }
+    say(out, &format!("added {added}, removed {removed}"))
+}
+
+/// The filter that only this rule fits.
+fn exactly(acl: Acl) -> AclFilter {
+    let Acl { resource, pattern, name, entry } = acl;
+    let Entry { principal, host, operation, permission } = entry;
+    AclFilter {
+        resource: Some(resource),
+        pattern: PatternFilter::Only(pattern),
+        name: Some(name),
+        principal: Some(principal),
+        host: Some(host),
+        operation: Some(operation),
+        permission: Some(permission),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RULES: &str = r#"
+[[rule]]
+allow = ["User:alice", "bob"]
+operations = ["read", "DescribeConfigs"]
+topic = "orders-"
+prefixed = true
+
+[[rule]]
+deny = ["User:*"]
+operations = ["alter"]
+cluster = true
+host = "10.0.0.7"
+"#;
+
+    #[test]
+    fn a_file_survives_being_written() {
+        let acls = parse(RULES).expect("sound rules");
+        assert_eq!(acls.len(), 5);
+        let text = to_toml(&acls.iter().cloned().collect::<Vec<_>>()).expect("all have a place");
+        assert_eq!(parse(&text), Ok(acls), "{text}");
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        let wrong = [
+            ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]\ntopc = \"x\"", "topc"),
+            ("[[rule]]\nallow = [\"a\"]\noperations = [\"fly\"]\ntopic = \"x\"", "rule 1: \"fly\""),
+            ("[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]", "specify a resource"),
+            ("[[rule]]\noperations = [\"read\"]\ntopic = \"x\"", "specify a principal"),
+            (
+                "[[rule]]\nallow = [\"a\"]\noperations = [\"read\"]\ntopic = \"*\"\nprefixed = true",
+                "asterisk",
+            ),
+            ("[[rule]]\nallow = [\"a\"]\noperations = [\"create\"]\ngroup = \"x\"", "create"),
+        ];
+        for (text, expected) in wrong {
+            let told = parse(text).expect_err(text);
+            assert!(told.contains(expected), "{told}");
+        }
+    }
+}

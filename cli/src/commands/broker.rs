@@ -1,0 +1,59 @@
+//! `corelog broker`: one broker of a cluster that coordinators lead.
+
+use broker::config::Membership;
+use clap::Args;
+use protocol::BrokerId;
+
+use crate::support::error::CliError;
+use crate::support::ordinal::ordinal;
+use crate::support::serve::{self, ServeArgs};
+
+/// `broker`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+It joins the cluster of the coordinators it is given, and prints one line that begins with 'ready' once it serves.
+The directory belongs to this broker and this cluster from then on.
+
+Examples:
+  corelog broker --id 1 --dir /data/1 --coordinators c1:9292,c2:9292,c3:9292 \\
+      --kafka 0.0.0.0:9092 --advertise broker-1.example.com:9092 --native 0.0.0.0:9192
+  corelog broker --config /etc/corelog/broker.toml
+
+The file of --config is TOML with the same names as the flags; [defaults] holds Kafka's broker settings.")]
+pub(crate) struct BrokerArgs {
+    /// The number by which clients and coordinators know this broker, or a name that ends in it: corelog-2.
+    #[arg(long, value_name = "N", value_parser = ordinal::<i32>)]
+    id: Option<i32>,
+    /// The coordinators of the cluster; one that answers is enough.
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    coordinators: Vec<String>,
+    /// The broker's rack: replicas are spread over racks, and consumers can read from the nearest.
+    #[arg(long, value_name = "RACK")]
+    rack: Option<String>,
+    #[command(flatten)]
+    serve: ServeArgs,
+}
+
+/// Runs the broker until it is told to stop.
+pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
+    crate::support::logs::to_stderr("info");
+    let mut file = args.serve.file()?;
+    let missing = |flag: &str| CliError::Usage(format!("{flag} is missing"));
+    let id = args.id.or(file.id).ok_or_else(|| missing("--id"))?;
+    let id = BrokerId::new(id)
+        .ok_or_else(|| CliError::Usage(format!("--id {id}: a broker's number is 0 or above")))?;
+    if !args.coordinators.is_empty() {
+        file.coordinators.clone_from(&args.coordinators);
+    }
+    if file.coordinators.is_empty() {
+        return Err(missing("--coordinators"));
+    }
+    // A zone that a template does not know is no rack.
+    file.rack = args.rack.clone().or(file.rack).filter(|rack| !rack.is_empty());
+    if args.serve.dir.is_none() && file.dir.is_none() {
+        return Err(missing("--dir"));
+    }
+    let coordinators = std::mem::take(&mut file.coordinators);
+    let membership = Membership { coordinators, has_companion: false, members: None };
+    serve::run(serve::merge(&args.serve, file, id, membership)?)
+}

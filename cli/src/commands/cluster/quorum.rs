@@ -1,0 +1,82 @@
+//! Coordinators that join and leave the quorum.
+
+use std::io::Write;
+use std::time::Duration;
+
+use client::{Admin, Cluster, QuorumMember};
+
+use crate::support::error::CliError;
+use crate::support::print::say;
+
+/// How long a coordinator may take to get the whole metadata.
+const PATIENCE: Duration = Duration::from_secs(120);
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// A coordinator by its number, and where it is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Member {
+    id: i32,
+    host: String,
+    port: u16,
+}
+
+/// Reads `2@host:port`.
+pub(crate) fn member(text: &str) -> Result<Member, String> {
+    let wrong =
+        || format!("{text:?} is not a coordinator; write for example 2@c2.example.com:9292");
+    let (id, address) = text.split_once('@').ok_or_else(wrong)?;
+    let id = id.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?;
+    let (host, port) = broker::config::parse_advertised(address).map_err(|_wrong| wrong())?;
+    Ok(Member { id, host, port })
+}
+
+/// Has it join, and waits until it votes.
+pub(crate) async fn add(
+    cluster: &Cluster,
+    member: &Member,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    admin.add_coordinator(member.id, (&member.host, member.port)).await?;
+    let votes = |quorum: &[QuorumMember]| quorum.iter().any(|it| it.id == member.id && it.votes);
+    if !until(cluster, &admin, votes).await? {
+        return Err(CliError::Unfinished(format!(
+            "coordinator {} does not vote yet: does it run at {}:{}?",
+            member.id, member.host, member.port
+        )));
+    }
+    say(out, &format!("coordinator {} votes", member.id))
+}
+
+/// Has it leave, and waits until it has.
+pub(crate) async fn remove(
+    cluster: &Cluster,
+    id: i32,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    admin.remove_coordinator(id).await?;
+    if !until(cluster, &admin, |quorum| quorum.iter().all(|it| it.id != id)).await? {
+        return Err(CliError::Unfinished(format!("coordinator {id} still belongs to the quorum")));
+    }
+    say(out, &format!("coordinator {id} has left"))
+}
+
+/// Whether the quorum became as it is wanted in time.
+async fn until(
+    cluster: &Cluster,
+    admin: &Admin,
+    wanted: impl Fn(&[QuorumMember]) -> bool,
+) -> Result<bool, CliError> {
+    let world = cluster.world();
+    let deadline = world.now() + PATIENCE;
+    loop {
+        // Another controller may just take over.
+        match admin.describe_quorum().await {
+            Ok(quorum) if wanted(&quorum) => return Ok(true),
+            Ok(_) | Err(_) if world.now() < deadline => world.sleep(ASK_AGAIN).await,
+            Ok(_) => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+    }
+}

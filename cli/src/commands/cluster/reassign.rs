@@ -1,0 +1,111 @@
+//! `corelog cluster reassign`: has replicas move, and waits until they are where they belong.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
+
+use client::{Admin, ClientError, Cluster, PartitionView, Place};
+
+use super::throttle::Throttled;
+use super::{COPY_BYTES_PER_SECOND, MovesFile, ReassignArgs, held, make_plan, tell_moves};
+use crate::support::error::CliError;
+use crate::support::print::say;
+use crate::support::progress::Progress;
+use crate::support::size::human_bytes;
+
+/// How often moves that are under way are looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// So often a partition may be found elsewhere although nothing moves any more.
+const IDLE_LOOKS: u32 = 10;
+
+pub(super) async fn reassign(
+    cluster: &Cluster,
+    args: &ReassignArgs,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    let moves: Vec<(Place, Option<Vec<i32>>)> = match &args.plan {
+        Some(path) => {
+            let wrong = |what: String| CliError::Config { path: path.clone(), what };
+            let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+            let file: MovesFile =
+                serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+            let partitions = file.partitions.into_iter();
+            partitions.map(|it| ((it.topic, it.partition), Some(it.replicas))).collect()
+        }
+        None => {
+            let moves = make_plan(&admin, &args.options).await?;
+            let rate = args.throttle.map_or(COPY_BYTES_PER_SECOND, |rate| rate.0);
+            tell_moves(&moves, rate.clamp(1, COPY_BYTES_PER_SECOND), out)?;
+            moves.into_iter().map(|it| (it.held.place, Some(it.to))).collect()
+        }
+    };
+    if moves.is_empty() {
+        return Ok(());
+    }
+    let throttled = match args.throttle {
+        Some(rate) => {
+            let throttled = Throttled::by(&moves, &held(&admin).await?);
+            throttled.hold(&admin, rate.0).await?;
+            let limit = human_bytes(rate.0);
+            let how = "if this is interrupted, 'corelog cluster unthrottle' lifts that";
+            say(out, &format!("copies are held to {limit}/s; {how}"))?;
+            Some(throttled)
+        }
+        None => None,
+    };
+    admin.reassign(&moves).await?;
+    if args.no_wait {
+        return say(out, "the moves have begun");
+    }
+    let progress = Progress::steps("moved", moves.len() as u64);
+    let mut idle_looks = 0;
+    let astray = loop {
+        let left = admin.moving().await?.len();
+        progress.at(moves.len().saturating_sub(left) as u64);
+        if left == 0 {
+            // Whoever is asked may not have heard of the moves yet.
+            let astray = astray(&admin, &moves).await?;
+            if astray == 0 || idle_looks == IDLE_LOOKS {
+                break astray;
+            }
+            idle_looks += 1;
+        }
+        cluster.world().sleep(LOOK_EVERY).await;
+    };
+    progress.clear();
+    if let Some(throttled) = throttled {
+        throttled.lift(&admin).await?;
+    }
+    if astray > 0 {
+        let what = format!(
+            "{astray} partitions did not reach their target: the reassignment was cancelled or changed"
+        );
+        return Err(CliError::Unfinished(what));
+    }
+    say(out, &format!("{} partitions have moved", moves.len()))
+}
+
+/// How many partitions do not have the replicas that they were to get.
+async fn astray(admin: &Admin, moves: &[(Place, Option<Vec<i32>>)]) -> Result<usize, ClientError> {
+    let mut wanted: BTreeMap<&str, BTreeMap<i32, &[i32]>> = BTreeMap::new();
+    for ((topic, partition), to) in moves {
+        if let Some(to) = to {
+            wanted.entry(topic).or_default().insert(*partition, to);
+        }
+    }
+    let mut astray = 0;
+    for (topic, wanted) in wanted {
+        let view = match admin.describe_topic(topic).await {
+            Ok(view) => view,
+            // Deleted while it moved.
+            Err(ClientError::NoSuchTopic(_)) => continue,
+            Err(error) => return Err(error),
+        };
+        let has_moved = |it: &&PartitionView| {
+            wanted.get(&it.index).is_none_or(|replicas| it.replicas[..] == **replicas)
+        };
+        astray += view.partitions.iter().filter(|it| !has_moved(it)).count();
+    }
+    Ok(astray)
+}

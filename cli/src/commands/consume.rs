@@ -1,0 +1,311 @@
+//! `corelog consume`: records become standard output.
+
+mod group;
+mod output;
+mod share;
+
+use std::collections::BTreeMap;
+use std::io::{BufWriter, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use client::{
+    Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, OffsetQuery, OutOfRange, Seek,
+};
+
+use crate::support::args::ClusterArgs;
+use crate::support::error::CliError;
+use crate::support::instant::Moment;
+use crate::support::output::{Format, separator, write};
+use crate::support::progress::Progress;
+use crate::support::reach::{cluster_config, with_cluster, with_cluster_until_stopped};
+use crate::support::size::{Size, duration};
+use crate::support::start::Start;
+
+/// How often it is looked whether something other than records has happened.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// `consume`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "\
+Formats:
+  value       the value and a newline (with --key-separator the key first)
+  raw         the value and nothing else, for files sent with 'produce --chunk'
+  json        one object per line, readable by 'produce --format json'
+  a template  %t topic, %p partition, %o offset, %T timestamp, %k key, %v value,
+              %h headers, %K and %S length of key and value, %% a percent sign
+
+Examples:
+  corelog consume orders                          everything, and what comes
+  corelog consume orders --exit                   everything that is there now
+  corelog consume orders --offset latest          only what comes
+  corelog consume orders --offset -10 --exit      the last 10 of each partition
+  corelog consume orders --since 15m --format json
+  corelog consume orders --partition 3 --offset 1200 --count 5
+  corelog consume orders --format '%p/%o %k: %v\\n'
+  corelog consume files --partition 0 --format raw --exit > video.mp4
+
+Groups:
+  The members of a group share the partitions of a topic, whatever client they are. The group remembers
+  how far it has read: the next member goes on there. What was written to standard output is committed
+  every few seconds and at the end, so after a crash some records may be written again, and none is left
+  out. Ctrl-C commits and leaves at once. The group uses the consumer protocol (KIP-848).
+
+  corelog consume orders --group billing          share with the other members of 'billing'
+  corelog consume orders --group billing --exit   what 'billing' has not read yet
+  corelog consume orders --group new --offset latest
+  corelog group describe billing                  how far it has read, and who is in it
+
+Queues:
+  Each record goes to one member of a share group, any that is free, and is done when it was written to
+  standard output. What was taken and not written goes to others at the end, at Ctrl-C, or when its time
+  is up. A new group begins at the end of the topic, unless --offset earliest says otherwise.
+
+  corelog consume jobs --share workers --offset earliest
+  corelog consume jobs --share workers --count 1  one job
+  corelog consume jobs --share workers --count 1 --reject
+                                                  one that nobody can do: to the dead letters
+  corelog group describe workers                  what is left, and what members have in flight")]
+pub(crate) struct ConsumeArgs {
+    /// The topic.
+    topic: String,
+    /// Read as a member of this consumer group, which goes on where it stopped; see below.
+    #[arg(long, short, value_name = "NAME", conflicts_with = "partition")]
+    group: Option<String>,
+    /// Take records as a member of this share group, in which each record goes to one member; see below.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["group", "partition", "since", "exit"])]
+    share: Option<String>,
+    /// With --share: give up what was written, instead of accepting it.
+    #[arg(long, requires = "share")]
+    reject: bool,
+    /// Only this partition; may be given more than once [default: all].
+    #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Vec<i32>,
+    /// Where to begin: earliest, latest, an offset, or -N for the last N of each partition [default: earliest]. With
+    /// --group or --share: earliest or latest, where the group has read nothing yet.
+    #[arg(long, short, value_name = "WHERE", allow_hyphen_values = true)]
+    offset: Option<Start>,
+    /// Begin at the first record of this time: 2026-03-01T12:00:00Z, milliseconds since 1970, or how long ago (15m).
+    #[arg(long, value_name = "TIME", conflicts_with = "offset")]
+    since: Option<Moment>,
+    /// Stop after this many records.
+    #[arg(long, short = 'n', value_name = "COUNT")]
+    count: Option<u64>,
+    /// Stop at the newest record that existed at the start.
+    #[arg(long, short)]
+    exit: bool,
+    /// Stop when nothing has come for this long.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    idle_timeout: Option<Duration>,
+    /// How records are written; see below.
+    #[arg(long, short, value_name = "FORMAT", default_value = "value")]
+    format: Format,
+    /// Write the key and this separator before each value; \\t and \\n stand for tab and newline.
+    #[arg(long, short, value_name = "TEXT", value_parser = separator)]
+    key_separator: Option<String>,
+    /// Whether records of open and aborted transactions are written, too. Without them, nothing is read from the first open
+    /// transaction on until it has ended.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "LEVEL",
+        default_value = "read_uncommitted",
+        conflicts_with = "share"
+    )]
+    isolation_level: IsolationArg,
+    /// How much is fetched ahead.
+    #[arg(long, value_name = "SIZE", default_value = "64MiB")]
+    buffer: Size,
+    /// Say nothing when all went well.
+    #[arg(long, short)]
+    quiet: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// What is read of transactions, in Kafka's words.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "snake_case")]
+enum IsolationArg {
+    /// All records.
+    ReadUncommitted,
+    /// Only those of committed transactions.
+    ReadCommitted,
+}
+
+impl ConsumeArgs {
+    fn consumer_config(&self) -> ConsumerConfig {
+        ConsumerConfig {
+            isolation: match self.isolation_level {
+                IsolationArg::ReadUncommitted => Isolation::Uncommitted,
+                IsolationArg::ReadCommitted => Isolation::Committed,
+            },
+            buffered_bytes_max: usize::try_from(self.buffer.0).unwrap_or(usize::MAX),
+            ..ConsumerConfig::default()
+        }
+    }
+
+    /// Where a partition ends for this reader.
+    fn end(&self) -> OffsetQuery {
+        match self.isolation_level {
+            IsolationArg::ReadUncommitted => OffsetQuery::Latest,
+            IsolationArg::ReadCommitted => OffsetQuery::LatestCommitted,
+        }
+    }
+
+    fn offset(&self) -> Start {
+        self.offset.unwrap_or(Start::Earliest)
+    }
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &ConsumeArgs) -> Result<(), CliError> {
+    let config = cluster_config(&args.cluster)?;
+    if let Some(group) = args.group.clone() {
+        let args = args.clone();
+        return with_cluster_until_stopped(config, move |cluster| {
+            group::run(args.clone(), group.clone(), cluster)
+        });
+    }
+    if let Some(group) = args.share.clone() {
+        let args = args.clone();
+        return with_cluster_until_stopped(config, move |cluster| {
+            share::run(args.clone(), group.clone(), cluster)
+        });
+    }
+    with_cluster(config, async |cluster: Cluster| Run::start(args, &cluster).await?.read().await)
+}
+
+/// A counter between the records on one screen would only be in the way.
+fn shows_progress(args: &ConsumeArgs) -> bool {
+    !args.quiet && !std::io::stdout().is_terminal()
+}
+
+/// One run of the command.
+struct Run<'a> {
+    args: &'a ConsumeArgs,
+    consumer: Consumer,
+    /// Where each partition ended when this began, for those that are not read to there.
+    ends: BTreeMap<i32, i64>,
+    out: BufWriter<std::io::StdoutLock<'static>>,
+    records: u64,
+    bytes: u64,
+    started: Instant,
+    progress: Progress,
+}
+
+impl<'a> Run<'a> {
+    #[expect(clippy::disallowed_methods, reason = "the throughput told to a person is real time")]
+    async fn start(args: &'a ConsumeArgs, cluster: &Cluster) -> Result<Self, CliError> {
+        let view = cluster.topic(&args.topic).await?;
+        let partitions: Vec<i32> = if args.partition.is_empty() {
+            view.partitions.iter().map(|partition| partition.index).collect()
+        } else {
+            args.partition.clone()
+        };
+        let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..args.consumer_config() };
+        let consumer = Consumer::new(cluster, config);
+        let admin = Admin::new(cluster);
+        let mut ends = BTreeMap::new();
+        let mut seeks = Vec::new();
+        let now_ms = cluster.world().wall_ms();
+        for partition in partitions {
+            let offset = async |query| -> Result<i64, CliError> {
+                Ok(admin.list_offset(&args.topic, partition, query).await?.offset.unwrap_or(0))
+            };
+            let wants_end = args.exit || matches!(args.offset(), Start::Last(_));
+            let end = if wants_end { offset(args.end()).await? } else { 0 };
+            let seek = match (args.since, args.offset()) {
+                (Some(moment), _) => Seek::Timestamp(moment.at(now_ms)),
+                (None, Start::Earliest) => Seek::Earliest,
+                // So that "the end" means the same for reading and for stopping.
+                (None, Start::Latest) if args.exit => Seek::Offset(end),
+                (None, Start::Latest) => Seek::Latest,
+                (None, Start::Offset(offset)) => Seek::Offset(offset),
+                (None, Start::Last(count)) => {
+                    let start = offset(OffsetQuery::Earliest).await?;
+                    Seek::Offset(end.saturating_sub(count).max(start))
+                }
+            };
+            seeks.push((partition, seek));
+            if args.exit {
+                ends.insert(partition, end);
+            }
+        }
+        // All at once, so that the first fetch asks for all of them.
+        for (partition, seek) in seeks {
+            consumer.assign(&args.topic, partition, seek).await?;
+        }
+        Ok(Self {
+            args,
+            consumer,
+            ends,
+            out: BufWriter::with_capacity(256 << 10, std::io::stdout().lock()),
+            records: 0,
+            bytes: 0,
+            started: Instant::now(),
+            progress: Progress::records("consuming", shows_progress(args)),
+        })
+    }
+
+    async fn read(mut self) -> Result<(), CliError> {
+        let mut idle = Duration::ZERO;
+        while !self.is_done() {
+            match self.consumer.poll(LOOK_EVERY).await? {
+                Some(fetched) => {
+                    idle = Duration::ZERO;
+                    self.write(&fetched)?;
+                }
+                None => {
+                    self.out.flush().map_err(CliError::Stdout)?;
+                    idle += LOOK_EVERY;
+                    if self.args.idle_timeout.is_some_and(|limit| idle >= limit) {
+                        break;
+                    }
+                }
+            }
+        }
+        self.out.flush().map_err(CliError::Stdout)?;
+        if !self.args.quiet {
+            self.progress.finish("consumed", (self.records, self.bytes), self.started.elapsed());
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, fetched: &Fetched) -> Result<(), CliError> {
+        let end = self.ends.get(&fetched.partition()).copied();
+        for record in fetched.records() {
+            let is_beyond = end.is_some_and(|end| record.offset >= end);
+            if is_beyond || self.args.count.is_some_and(|count| self.records >= count) {
+                break;
+            }
+            let separator = self.args.key_separator.as_deref();
+            let written = write(&mut self.out, &record, &self.args.format, separator);
+            written.map_err(CliError::Stdout)?;
+            self.records += 1;
+            let field = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len) as u64;
+            self.bytes += field(record.key) + field(record.value);
+        }
+        // A reader in a pipe shall see a record when it comes, not when the buffer is full.
+        if self.ends.is_empty() {
+            self.out.flush().map_err(CliError::Stdout)?;
+        }
+        self.progress.set(self.records, self.bytes);
+        Ok(())
+    }
+
+    /// Whether everything that was asked for has been written.
+    fn is_done(&mut self) -> bool {
+        if self.args.count.is_some_and(|count| self.records >= count) {
+            return true;
+        }
+        if !self.args.exit {
+            return false;
+        }
+        let (consumer, topic) = (&self.consumer, &self.args.topic);
+        let is_read = |partition: &i32, end: &i64| {
+            consumer.position(topic, *partition).is_some_and(|position| position >= *end)
+        };
+        self.ends.iter().all(|(partition, end)| is_read(partition, end))
+    }
+}

@@ -1,0 +1,133 @@
+//! `corelog consume --group`: as one of those who share the partitions of a topic.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::{Admin, Cluster, Fetched, GroupConfig, GroupConsumer, OffsetQuery, Seek};
+use runtime::{Nanos, World};
+
+use super::output::Output;
+use super::{ConsumeArgs, LOOK_EVERY, Start};
+use crate::support::error::CliError;
+
+/// How often others are looked after with `--exit`.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// Where to begin if the group has read nothing yet.
+pub(super) fn start(args: &ConsumeArgs, now_ms: i64) -> Result<Seek, CliError> {
+    match (args.since, args.offset()) {
+        (Some(moment), _) => Ok(Seek::Timestamp(moment.at(now_ms))),
+        (None, Start::Earliest) => Ok(Seek::Earliest),
+        (None, Start::Latest) => Ok(Seek::Latest),
+        (None, Start::Offset(_) | Start::Last(_)) => Err(CliError::Usage(
+            "a group resumes from its committed offsets: with --group, --offset is earliest or latest, for partitions that it has \
+             not read yet. 'corelog group reset' sets it elsewhere"
+                .to_owned(),
+        )),
+    }
+}
+
+/// Runs the command until all is read that was asked for, or the process is told to stop.
+pub(super) async fn run(
+    args: ConsumeArgs,
+    group: String,
+    cluster: Cluster,
+) -> Result<(), CliError> {
+    let mut run = Run::start(args, group, &cluster).await?;
+    let outcome = run.read().await;
+    run.output.finish(outcome, run.consumer.leave()).await
+}
+
+/// One run of the command.
+struct Run {
+    output: Output,
+    group: String,
+    world: World,
+    admin: Admin,
+    consumer: GroupConsumer,
+    /// With `--exit`: where each partition ended when this began, unless it was empty.
+    ends: BTreeMap<i32, i64>,
+    ask_at: Nanos,
+}
+
+impl Run {
+    async fn start(args: ConsumeArgs, group: String, cluster: &Cluster) -> Result<Self, CliError> {
+        let world = cluster.world().clone();
+        let admin = Admin::new(cluster);
+        let mut ends = BTreeMap::new();
+        if args.exit {
+            for partition in &cluster.topic(&args.topic).await?.partitions {
+                let offset = async |query| -> Result<i64, CliError> {
+                    let found = admin.list_offset(&args.topic, partition.index, query).await?;
+                    Ok(found.offset.unwrap_or(0))
+                };
+                let end = offset(args.end()).await?;
+                if end > offset(OffsetQuery::Earliest).await? {
+                    ends.insert(partition.index, end);
+                }
+            }
+        }
+        let config = GroupConfig {
+            start: start(&args, world.wall_ms())?,
+            consumer: args.consumer_config(),
+            ..GroupConfig::default()
+        };
+        let consumer = GroupConsumer::join(cluster, &group, &[&args.topic], config).await?;
+        let output = Output::new(args, &world);
+        Ok(Self { output, group, world, admin, consumer, ends, ask_at: Nanos::ZERO })
+    }
+
+    async fn read(&mut self) -> Result<(), CliError> {
+        while !self.output.is_over() && !self.is_done().await? {
+            if let Some(fetched) = self.output.hear(self.consumer.poll(LOOK_EVERY)).await? {
+                self.print(&fetched).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn print(&mut self, fetched: &Fetched) -> Result<(), CliError> {
+        let end = self.ends.get(&fetched.partition()).copied();
+        let Some(printed) = self.output.print(fetched.records(), end).await? else {
+            return Ok(());
+        };
+        match printed.beyond {
+            None => self.consumer.dealt_with(fetched),
+            Some(offset) => {
+                self.consumer.dealt_with_until(fetched.topic(), fetched.partition(), offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether everything has been written that was there when this began. The others of the group are waited for: what one
+    /// of them leaves unread comes here.
+    async fn is_done(&mut self) -> Result<bool, CliError> {
+        if !self.output.args.exit {
+            return Ok(false);
+        }
+        let mut others = self.ends.clone();
+        for (_, partition, position) in self.consumer.positions() {
+            let end = others.remove(&partition).unwrap_or(0);
+            if position.is_none_or(|position| position < end) {
+                return Ok(false);
+            }
+        }
+        if others.is_empty() {
+            return Ok(true);
+        }
+        if self.world.now() < self.ask_at {
+            return Ok(false);
+        }
+        self.ask_at = self.world.now() + ASK_EVERY;
+        let offsets = self.admin.group_offsets(&self.group).await?;
+        let is_read = |(partition, end): (&i32, &i64)| {
+            offsets.iter().any(|one| {
+                one.topic == self.output.args.topic
+                    && one.partition == *partition
+                    && one.offset >= *end
+            })
+        };
+        Ok(others.iter().all(is_read))
+    }
+}

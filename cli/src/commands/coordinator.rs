@@ -1,0 +1,124 @@
+//! `corelog coordinator`: one of the few processes that decide for a cluster.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::ToSocketAddrs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ::broker::config::FileMembers;
+use clap::Args;
+use coordinator::{CoordinatorConfig, Quorum};
+use metadata::config::{Role, at_start};
+use runtime::Io;
+use security::nodes::Node;
+use serde::Deserialize;
+
+use crate::support::error::CliError;
+use crate::support::members;
+use crate::support::ordinal::ordinal;
+use crate::support::serve::io_of;
+use crate::support::settings::in_one_line;
+
+/// `coordinator`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+One, three or five of them form a quorum; it decides as long as more than half of them run. A new cluster
+begins once all that --quorum names have been started. Each prints one line that begins with 'ready' once it
+listens, logs to standard error, and stops cleanly on Ctrl-C.
+
+Examples:
+  corelog coordinator --id 1 --dir /data/c1 --listen 0.0.0.0:9292 --quorum 1@c1:9292,2@c2:9292,3@c3:9292
+
+The file of --config is TOML: io (as --io), session-ms (2000), reconnect-ms (500), balance-ms (30000), partitions-max,
+any-file-system; [defaults] holds Kafka's broker settings that count where the cluster has none, such as
+\"num.partitions\" = 6.")]
+pub(crate) struct CoordinatorArgs {
+    /// Its number in the quorum, or a name that ends in it: coordinator-2.
+    #[arg(long, value_name = "N", value_parser = ordinal::<u32>)]
+    id: u32,
+    /// Where it keeps the metadata, created if it is not there.
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// Where brokers and other coordinators connect.
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: String,
+    /// All coordinators, this one included, as the others reach them.
+    #[arg(long, value_name = "N@HOST:PORT,...")]
+    quorum: String,
+    /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
+    #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
+    io: Option<Io>,
+    /// Read settings from this TOML file; unknown keys are errors.
+    #[arg(long, value_name = "FILE", env = "CORELOG_COORDINATOR_CONFIG")]
+    config: Option<PathBuf>,
+}
+
+/// The file behind `--config`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+struct FileConfig {
+    io: Option<String>,
+    session_ms: Option<u64>,
+    reconnect_ms: Option<u64>,
+    balance_ms: Option<u64>,
+    partitions_max: Option<usize>,
+    any_file_system: bool,
+    members: Option<FileMembers>,
+    defaults: BTreeMap<String, toml::Value>,
+}
+
+/// Runs the coordinator until it is told to stop.
+pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
+    crate::support::logs::to_stderr("info");
+    let file = args.config.as_deref().map(read_file).transpose()?.unwrap_or_default();
+    let id = args.id;
+    coordinator::run(config(args, file)?, move |address| {
+        crate::support::notify::ready();
+        let mut out = std::io::stdout().lock();
+        let said = writeln!(out, "ready: coordinator {id} on {address}");
+        if said.and_then(|()| out.flush()).is_err() {
+            tracing::warn!("cannot write to standard output; continuing to serve");
+        }
+    })
+    .map_err(CliError::Coordinator)
+}
+
+fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig, CliError> {
+    let quorum = Quorum::parse(&args.quorum).map_err(|error| CliError::Usage(error.to_string()))?;
+    let wrong = |reason: &str| {
+        CliError::Usage(format!("{:?} is not a HOST:PORT address: {reason}", args.listen))
+    };
+    let found = args.listen.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
+    let listen = found.into_iter().next().ok_or_else(|| wrong("the name has no address"))?;
+    let mut config = CoordinatorConfig::new(args.id, &args.dir, listen, quorum);
+    let time = |millis: Option<u64>, default| millis.map_or(default, Duration::from_millis);
+    config.io = args.io.map_or_else(|| io_of(file.io.as_deref()), |io| Ok(Some(io)))?;
+    config.session_timeout = time(file.session_ms, config.session_timeout);
+    config.reconnect_timeout = time(file.reconnect_ms, config.reconnect_timeout);
+    config.balance_interval = time(file.balance_ms, config.balance_interval);
+    config.partitions_max = file.partitions_max.unwrap_or(config.partitions_max);
+    config.any_file_system = file.any_file_system;
+    let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+    config.members = file
+        .members
+        .map(|it| members::load(&it, folder, Node::Coordinator(args.id)))
+        .transpose()?;
+    let text = |value: toml::Value| match value {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    let settings = file.defaults.into_iter().map(|(key, value)| (key, text(value))).collect();
+    let checked = at_start(&settings, Role::Coordinator).map_err(CliError::Usage)?;
+    for note in checked.notes {
+        tracing::warn!("{note}");
+    }
+    config.settings = checked.settings;
+    Ok(config)
+}
+
+fn read_file(path: &Path) -> Result<FileConfig, CliError> {
+    let named = |what: String| CliError::Config { path: path.to_owned(), what };
+    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
+    toml::from_str(&text).map_err(|error| named(in_one_line(&error, &text)))
+}

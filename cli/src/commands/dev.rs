@@ -1,0 +1,114 @@
+//! `corelog dev`: a cluster of one machine, which others can join.
+
+use std::net::SocketAddr;
+
+use broker::config::{BrokerConfig, Membership};
+use clap::Args;
+use coordinator::{Beginning, Companion, CoordinatorConfig, Quorum};
+use metadata::config::{Role, at_start};
+use protocol::BrokerId;
+use security::nodes::Node;
+
+use crate::support::error::CliError;
+use crate::support::serve::{self, ServeArgs, socket_addr};
+
+/// The number of the broker, and of the coordinator beside it.
+const NUMBER: u32 = 1;
+
+/// `dev`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+It prints one line that begins with 'ready' once it serves, logs to standard error, and stops cleanly on
+Ctrl-C. Records are on disk before they are acknowledged, as with 'corelog broker'.
+
+It is a coordinator and a broker in one process. More of both can join while clients go on: give --coordinator
+an address that they reach, and see 'From one broker to a cluster' in docs/operations.md.
+
+Examples:
+  corelog dev
+  corelog dev --dir /data/corelog --memory 4GiB
+  corelog dev --kafka 0.0.0.0:9092 --advertise broker.example.com:9092
+  corelog dev --config corelog.toml
+
+The file of --config is TOML with the same names as the flags; [defaults] holds Kafka's broker settings,
+such as \"log.retention.hours\" = 72, and [limits] caps what clients may use.")]
+pub(crate) struct DevArgs {
+    /// Where coordinators and brokers that join connect [default: 127.0.0.1 and any free port].
+    #[arg(long, value_name = "HOST:PORT")]
+    coordinator: Option<String>,
+    #[command(flatten)]
+    serve: ServeArgs,
+}
+
+/// Runs both until they are told to stop.
+pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
+    crate::support::logs::to_stderr("info");
+    let file = args.serve.file()?;
+    let named = args.coordinator.clone().or_else(|| file.coordinator.clone());
+    let id = i32::try_from(NUMBER).ok().and_then(BrokerId::new).expect("1 is a broker's number");
+    let membership = Membership { coordinators: Vec::new(), has_companion: true, members: None };
+    let mut config = serve::merge(&args.serve, file, id, membership)?;
+    let companion = coordinator_of(&config, named.as_deref())?;
+    let companion = Companion::start(companion).map_err(CliError::Coordinator)?;
+    config.membership.coordinators = vec![reachable(companion.address).to_string()];
+    config.cluster_id.get_or_insert_with(|| companion.cluster_id.clone());
+    let served = serve::run(config);
+    // The broker needs it to the end.
+    let stopped = companion.stop().map_err(CliError::Coordinator);
+    served.and(stopped)
+}
+
+/// What the coordinator is told that stands beside this broker.
+fn coordinator_of(
+    config: &BrokerConfig,
+    named: Option<&str>,
+) -> Result<CoordinatorConfig, CliError> {
+    let dir = config.dir.join("coordinator");
+    let known = coordinator::known_quorum(&dir).map_err(CliError::Coordinator)?;
+    if named.is_none() && known.len() > 1 {
+        return Err(CliError::Usage(format!(
+            "--coordinator is missing: others belong to the quorum ({known}) and must reach this one"
+        )));
+    }
+    let named = named.unwrap_or("127.0.0.1:0");
+    let listen = socket_addr(named)?;
+    let address = match (&config.advertise, listen.ip().is_unspecified()) {
+        (_, false) => named.to_owned(),
+        (Some((host, _)), true) => format!("{host}:{}", listen.port()),
+        (None, true) => {
+            return Err(CliError::Usage(format!(
+                "--coordinator {named}: others need an address that they can connect to. Name one, or set --advertise"
+            )));
+        }
+    };
+    // The broker refuses and tells the same, but a coordinator must not begin with settings that cannot be.
+    let settings = at_start(&config.kafka_settings, Role::Both).map_err(CliError::Usage)?.settings;
+    let mut coordinator =
+        CoordinatorConfig::new(NUMBER, &dir, listen, Quorum::alone(NUMBER, address));
+    coordinator.io = config.io;
+    coordinator.settings = settings;
+    coordinator.partitions_max = config.limits.partitions_max * config.shards;
+    coordinator.any_file_system = config.any_file_system;
+    coordinator.members.clone_from(&config.membership.members);
+    if let Some(members) = &coordinator.members {
+        members.nodes.check(Node::Coordinator(NUMBER)).map_err(CliError::Usage)?;
+    }
+    if !coordinator::has_cluster(&dir).map_err(CliError::Coordinator)? {
+        let own = broker::own_metadata(config)?;
+        let cluster_id = own.cluster_id.or_else(|| config.cluster_id.clone());
+        coordinator.beginning =
+            Beginning { cluster_id, version: own.version, records: own.records };
+    }
+    Ok(coordinator)
+}
+
+/// Where this process connects to what listens on all addresses.
+fn reachable(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(match address {
+            SocketAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
+            SocketAddr::V6(_) => std::net::Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    address
+}

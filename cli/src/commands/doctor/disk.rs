@@ -1,0 +1,233 @@
+//! The data directory: its file system, the device below, and how long a record takes to be safe there.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use runtime::{BLOCK_BYTES, OpenOptions};
+
+use super::Finding;
+use crate::support::size::human_bytes;
+
+/// File systems that the tests cut the power of, and those that are as good.
+const KINDS_GOOD: [&str; 2] = ["ext4", "xfs"];
+/// What a journal needs to begin with.
+const FREE_MIN: u64 = 1 << 30;
+/// How many writes are timed, one after the other.
+const WRITES: usize = 200;
+/// Space for them, written once before: so does the journal.
+const TRIAL_BYTES: u64 = 8 << 20;
+/// A flash disk stays below this, and so does one that is a network away.
+const WRITE_GOOD: Duration = Duration::from_millis(5);
+
+/// What a line of /proc/self/mountinfo says.
+#[derive(Debug, PartialEq, Eq)]
+struct Mount<'a> {
+    /// Major and minor number, as in /sys/dev/block.
+    device: &'a str,
+    at: &'a str,
+    kind: &'a str,
+}
+
+/// Everything about the disk below `dir`, which need not exist yet.
+pub(super) fn look(dir: &Path) -> Vec<Finding> {
+    let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let place = match existing(dir) {
+        Ok(place) => place,
+        Err(error) => {
+            return vec![Finding::missing("directory", format!("{}: {error}", dir.display()), "")];
+        }
+    };
+    let mounts = text("/proc/self/mountinfo");
+    let Some(mount) = mount_of(&mounts, &place) else { return vec![trial(&place)] };
+    let mut found = vec![file_system(&mount)];
+    // A partition has its queue with the whole disk.
+    let queue = |name: &str| {
+        let own = format!("/sys/dev/block/{}", mount.device);
+        let read = |path| fs::read_to_string(path).ok();
+        read(format!("{own}/queue/{name}")).or_else(|| read(format!("{own}/../queue/{name}")))
+    };
+    found.extend(device(|name| queue(name).map(|text| text.trim().to_owned())));
+    found.push(trial(&place));
+    found
+}
+
+/// The directory, or the closest one above it that is there.
+fn existing(dir: &Path) -> io::Result<PathBuf> {
+    let whole = std::path::absolute(dir)?;
+    let there = whole.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("/"));
+    there.canonicalize()
+}
+
+/// The mount that holds `place`: the last one of the longest paths above it.
+fn mount_of<'a>(mounts: &'a str, place: &Path) -> Option<Mount<'a>> {
+    let all = mounts.lines().filter_map(|line| {
+        let (before, after) = line.split_once(" - ")?;
+        let mut before = before.split(' ').skip(2);
+        let (device, at) = (before.next()?, before.nth(1)?);
+        Some(Mount { device, at, kind: after.split(' ').next()? })
+    });
+    all.filter(|mount| place.starts_with(mount.at)).max_by_key(|mount| mount.at.len())
+}
+
+fn file_system(mount: &Mount<'_>) -> Finding {
+    let found = format!("{} at {}", mount.kind, mount.at);
+    let what = "file system";
+    match mount.kind {
+        "tmpfs" | "ramfs" => {
+            Finding::missing(what, found, "it is memory: use a directory on a disk")
+        }
+        "overlay" => Finding::slow(
+            what,
+            found,
+            "a container's own layer goes with the container, and may not keep what is synced: mount a volume",
+        ),
+        kind if KINDS_GOOD.contains(&kind) => Finding::ok(what, found),
+        _ => Finding::slow(what, found, "only ext4 and xfs are tested"),
+    }
+}
+
+/// The device, by the files of its queue in /sys.
+fn device(queue: impl Fn(&str) -> Option<String>) -> Option<Finding> {
+    let what = "device";
+    let block: usize = queue("logical_block_size")?.parse().ok()?;
+    let is_cached = queue("write_cache").is_some_and(|it| it == "write back");
+    let has_fua = queue("fua").is_some_and(|it| it == "1");
+    let found = format!(
+        "blocks of {block} bytes, {}",
+        if is_cached {
+            "a cache that a power cut empties"
+        } else {
+            "no cache that a power cut empties"
+        }
+    );
+    Some(if block > BLOCK_BYTES {
+        Finding::missing(what, found, format!("blocks of {BLOCK_BYTES} bytes at most"))
+    } else if is_cached && !has_fua {
+        Finding::slow(
+            what,
+            found + ", no single durable writes",
+            "a disk with power-loss protection: the whole cache is flushed for every group of records",
+        )
+    } else {
+        Finding::ok(what, found)
+    })
+}
+
+/// Writes as a journal does, and says how long a write takes to be safe.
+fn trial(place: &Path) -> Finding {
+    let what = "durable write";
+    match runtime::block_on(|world| timed_writes(world, place.join(".corelog-doctor"))) {
+        Ok(Ok((free, _))) if free < FREE_MIN => Finding::slow(
+            what,
+            format!("{} free", human_bytes(free)),
+            "make room: journals begin with 32 MiB a shard",
+        ),
+        Ok(Ok((_, times))) => {
+            let at =
+                |share: usize| times.get(times.len() * share / 100).copied().unwrap_or_default();
+            let found =
+                format!("{:.2?} in the middle, {:.2?} at the 99th percentile", at(50), at(99));
+            if at(50) > WRITE_GOOD {
+                return Finding::slow(
+                    what,
+                    found,
+                    "a disk with power-loss protection acknowledges in a fraction",
+                );
+            }
+            Finding::ok(what, found)
+        }
+        Ok(Err(error)) => Finding::missing(
+            what,
+            format!("{}: {error}", place.display()),
+            "the directory must belong to this user, and its disk take direct I/O",
+        ),
+        // Why no shard can run has a line of its own.
+        Err(_unfit) => Finding::missing(what, "not tried", ""),
+    }
+}
+
+/// Free bytes, and how long each write took, the shortest first.
+async fn timed_writes(world: runtime::World, path: PathBuf) -> io::Result<(u64, Vec<Duration>)> {
+    let disk = world.disk();
+    let free = disk.free_bytes(path.parent().unwrap_or(Path::new("/"))).await?;
+    if free < FREE_MIN {
+        return Ok((free, Vec::new()));
+    }
+    let options = OpenOptions { create: true, write: true, synchronous: true };
+    let file = disk.open(&path, options).await?;
+    let written = async {
+        file.allocate(TRIAL_BYTES).await?;
+        file.zero(0..TRIAL_BYTES).await?;
+        file.sync().await?;
+        let chunk = world.chunk(BLOCK_BYTES);
+        chunk.push(&[1; BLOCK_BYTES]).map_err(io::Error::other)?;
+        let mut times = Vec::with_capacity(WRITES);
+        for at in 0..WRITES {
+            let began = world.now();
+            file.write_durable(vec![(chunk.clone(), 0..BLOCK_BYTES)], (at * BLOCK_BYTES) as u64)
+                .await?;
+            times.push(world.now().since(began));
+        }
+        times.sort_unstable();
+        Ok((free, times))
+    };
+    let outcome = written.await;
+    file.close().await?;
+    disk.remove_file(&path).await?;
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::doctor::State;
+
+    const MOUNTS: &str = "\
+79 53 0:42 / / ro,relatime - overlay overlay rw\n\
+83 79 0:46 / /run rw,nosuid - tmpfs tmpfs rw\n\
+90 79 254:0 /volumes/a /var/lib/corelog rw,relatime shared:1 master:2 - ext4 /dev/vda rw\n\
+odd line\n";
+
+    #[test]
+    fn the_mount_that_holds_the_directory_is_judged() {
+        // place │ device │ state
+        let cases = [
+            ("/var/lib/corelog/journal", "254:0", State::Ok),
+            ("/var/lib/corelog-2", "0:42", State::Slow),
+            ("/run/corelog", "0:46", State::Missing),
+        ];
+        for (place, device, state) in cases {
+            let mount = mount_of(MOUNTS, Path::new(place)).unwrap();
+            assert_eq!((mount.device, file_system(&mount).state), (device, state), "{place}");
+        }
+    }
+
+    #[test]
+    fn a_device_is_judged_by_what_a_sync_costs() {
+        // logical_block_size, write_cache, fua │ state
+        let cases = [
+            (["512", "write through", "0"], State::Ok),
+            (["512", "write back", "1"], State::Ok),
+            (["4096", "write back", "0"], State::Slow),
+            (["16384", "write through", "0"], State::Missing),
+        ];
+        for (values, state) in cases {
+            let names = ["logical_block_size", "write_cache", "fua"];
+            let queue = |name: &str| {
+                names.iter().position(|it| *it == name).map(|at| values[at].to_owned())
+            };
+            assert_eq!(device(queue).unwrap().state, state, "{values:?}");
+        }
+        assert_eq!(device(|_| None), None);
+    }
+
+    #[test]
+    fn a_trial_leaves_nothing_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let finding = trial(dir.path());
+        assert!(finding.found.contains("99th percentile"), "{finding:?}");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,142 @@
+//! The kernel, and what it lets this process have.
+
+use std::fs;
+use std::io;
+
+use runtime::{Allowance, Io, ShardsConfig};
+
+use super::Finding;
+use crate::support::serve::share;
+use crate::support::size::human_bytes;
+
+/// From here on io_uring spares the kernel interrupts.
+const KERNEL_GOOD: (u32, u32) = (6, 1);
+/// Below this there is hardly room for caches and requests.
+const MEMORY_MIN: u64 = 256 << 20;
+/// As many files as a broker uses if it may.
+const FILES_WANTED: u64 = 65_536;
+/// Clocks that are read without asking the kernel, or nearly.
+const CLOCKS_GOOD: [&str; 6] = [
+    "tsc",
+    "kvm-clock",
+    "arch_sys_counter",
+    "hyperv_clocksource_tsc_page",
+    "xen",
+    "riscv_clocksource",
+];
+
+/// Everything but the disk.
+pub(super) fn look() -> Vec<Finding> {
+    let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let allowance = Allowance::of_this_process();
+    let clock = text("/sys/devices/system/clocksource/clocksource0/current_clocksource");
+    let by_io_uring = ShardsConfig { io: Some(Io::Uring), ..ShardsConfig::default() };
+    vec![
+        kernel(text("/proc/sys/kernel/osrelease").trim()),
+        io_uring(runtime::block_on_with(&by_io_uring, async |_world| ())),
+        cpus(&allowance),
+        memory(&allowance),
+        open_files(&text("/proc/self/limits")),
+        clock_source(clock.trim()),
+    ]
+}
+
+fn kernel(release: &str) -> Finding {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) if (major, minor) < KERNEL_GOOD => {
+            Finding::slow("kernel", release, "Linux 6.1 or newer is faster")
+        }
+        _ => Finding::ok("kernel", release),
+    }
+}
+
+/// What keeps the fastest way of doing I/O from this process is known to whoever tried it.
+fn io_uring(tried: io::Result<()>) -> Finding {
+    match tried {
+        Ok(()) => Finding::ok("io_uring", "allowed"),
+        Err(error) => {
+            Finding::slow("io_uring", "epoll takes its place, and more CPU", error.to_string())
+        }
+    }
+}
+
+fn cpus(allowance: &Allowance) -> Finding {
+    let found = format!("{} of {} for shards", allowance.whole_cpus(), allowance.cpus);
+    match share::advice(allowance) {
+        Some(advice) => Finding::slow("cpu", found, advice),
+        None => Finding::ok("cpu", found),
+    }
+}
+
+fn memory(allowance: &Allowance) -> Finding {
+    let whose = if allowance.is_memory_limited { "the limit" } else { "the machine's" };
+    let found = format!("{}, {whose}", human_bytes(allowance.memory_bytes));
+    if allowance.memory_bytes < MEMORY_MIN {
+        return Finding::slow("memory", found, "256 MiB or more");
+    }
+    Finding::ok("memory", found)
+}
+
+/// `limits` is /proc/self/limits.
+fn open_files(limits: &str) -> Finding {
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    let most = line.and_then(|line| line.split_whitespace().nth(1)).unwrap_or("unlimited");
+    let found = format!("{most} at most");
+    match most.parse::<u64>() {
+        Ok(most) if most < FILES_WANTED => Finding::slow(
+            "open files",
+            found,
+            format!(
+                "{FILES_WANTED} for many partitions and connections: LimitNOFILE= in systemd, --ulimit nofile="
+            ),
+        ),
+        _ => Finding::ok("open files", found),
+    }
+}
+
+fn clock_source(name: &str) -> Finding {
+    if name.is_empty() || CLOCKS_GOOD.contains(&name) {
+        return Finding::ok("clock", if name.is_empty() { "unknown" } else { name });
+    }
+    Finding::slow(
+        "clock",
+        name,
+        "every look at the clock asks the kernel; use tsc if the machine has a steady one",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::doctor::State;
+
+    #[test]
+    fn what_costs_speed_is_told() {
+        for (release, state) in [
+            ("5.15.0-91-generic", State::Slow),
+            ("6.1.0", State::Ok),
+            ("7.0", State::Ok),
+            ("odd", State::Ok),
+        ] {
+            assert_eq!(kernel(release).state, state, "{release}");
+        }
+        assert_eq!(clock_source("tsc").state, State::Ok);
+        assert_eq!(clock_source("hpet").state, State::Slow);
+        let forbidden = io_uring(Err(io::Error::other("a profile forbids it")));
+        assert_eq!((forbidden.state, &*forbidden.advice), (State::Slow, "a profile forbids it"));
+        assert_eq!(io_uring(Ok(())).state, State::Ok);
+        let limits = |most| {
+            format!(
+                "Max open files            1024                 {most}               files     \n"
+            )
+        };
+        assert_eq!(open_files(&limits("4096")).state, State::Slow);
+        assert_eq!(open_files(&limits("1048576")).state, State::Ok);
+        assert_eq!(open_files("").state, State::Ok);
+        let memory_bytes = 128 << 20;
+        let small =
+            Allowance { cpus: 4, cpu_quota: Some(500), memory_bytes, is_memory_limited: true };
+        assert_eq!((memory(&small).state, cpus(&small).state), (State::Slow, State::Slow));
+    }
+}

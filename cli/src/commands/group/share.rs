@@ -1,0 +1,225 @@
+//! `corelog group describe` of a share group: what is left, what members have in flight, and where the dead letters are.
+
+use client::{Admin, ClientError, Cluster, ConfigEntry, GroupView, OffsetQuery, ShareOffset};
+
+use super::{members_json, members_text};
+use crate::support::error::CliError;
+use crate::support::print::new_table;
+use crate::support::unread::{self, Oldest, human_span};
+
+/// The setting that names the topic for records which are given up.
+pub(super) const QUEUE: &str = "errors.deadletterqueue.topic.name";
+/// The topic's setting that allows it, and how brokers want its name to begin by default.
+const ALLOWS: &str = "errors.deadletterqueue.group.enable";
+const PREFIX: &str = "dlq.";
+
+/// One partition of the group.
+struct Progress {
+    told: ShareOffset,
+    end: Option<i64>,
+    oldest: Oldest,
+}
+
+impl Progress {
+    /// How old the oldest record is that is not finished, in milliseconds; 0 if all are.
+    fn behind_ms(&self, now_ms: i64) -> Option<i64> {
+        let is_done = || (self.told.lag? == 0).then_some(0);
+        self.oldest.age_ms(now_ms).or_else(is_done)
+    }
+}
+
+/// The topic for dead letters.
+struct Queue {
+    topic: String,
+    /// How many records are in it, of any group; `None` if there is no such topic.
+    records: Option<i64>,
+    warning: Option<String>,
+}
+
+/// Describes one group, which has these settings, in JSON and in text.
+pub(super) async fn describe(
+    cluster: &Cluster,
+    view: &GroupView,
+    configs: &[ConfigEntry],
+) -> Result<(serde_json::Value, String), CliError> {
+    let admin = Admin::new(cluster);
+    let progress = progress(cluster, &admin, &view.id).await?;
+    let queue = queue(&admin, configs).await?;
+    let (queue, now_ms) = (queue.as_ref(), cluster.world().wall_ms());
+    Ok((json(view, &progress, queue, now_ms), text(view, &progress, queue, now_ms)))
+}
+
+async fn progress(
+    cluster: &Cluster,
+    admin: &Admin,
+    group: &str,
+) -> Result<Vec<Progress>, CliError> {
+    let offsets = admin.share_offsets(group).await?;
+    let behind = offsets.iter().filter(|one| one.lag.is_some_and(|lag| lag > 0));
+    let unread = behind.filter_map(|one| Some((one.topic.clone(), one.partition, one.start?)));
+    let oldest = unread::look(cluster, admin, &unread.collect::<Vec<_>>()).await?;
+    let mut progress = Vec::with_capacity(offsets.len());
+    for told in offsets {
+        let end = admin.list_offset(&told.topic, told.partition, OffsetQuery::Latest).await;
+        let oldest = oldest.get(&(told.topic.clone(), told.partition)).copied();
+        progress.push(Progress {
+            end: end.ok().and_then(|end| end.offset),
+            oldest: oldest.unwrap_or_default(),
+            told,
+        });
+    }
+    Ok(progress)
+}
+
+async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, CliError> {
+    let named = configs.iter().find(|entry| entry.name == QUEUE).and_then(|it| it.value.clone());
+    let Some(topic) = named.filter(|name| !name.is_empty()) else { return Ok(None) };
+    let warning = warning(admin, &topic).await?;
+    let view = match admin.describe_topic(&topic).await {
+        Ok(view) => view,
+        Err(ClientError::NoSuchTopic(_) | ClientError::Refused { .. }) => {
+            return Ok(Some(Queue { topic, records: None, warning }));
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let mut records = 0;
+    for partition in &view.partitions {
+        let find = async |query| -> Result<i64, CliError> {
+            let found = admin.list_offset(&topic, partition.index, query).await?;
+            Ok(found.offset.unwrap_or(0))
+        };
+        records += find(OffsetQuery::Latest).await? - find(OffsetQuery::Earliest).await?;
+    }
+    Ok(Some(Queue { topic, records: Some(records), warning }))
+}
+
+/// Why records that are given up may never get to this topic. As in Kafka a group takes any name, and its members hear nothing of it.
+pub(super) async fn warning(admin: &Admin, topic: &str) -> Result<Option<String>, CliError> {
+    let allows = |entry: &ConfigEntry| {
+        entry.name == ALLOWS
+            && entry.value.as_ref().is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    };
+    let unless = match admin.describe_configs(topic).await {
+        Ok(configs) if !configs.iter().any(allows) => {
+            format!("it allows them: corelog topic alter {topic} --set {ALLOWS}=true")
+        }
+        Err(ClientError::NoSuchTopic(_)) => {
+            format!("brokers make it, or you do: corelog topic create {topic} --set {ALLOWS}=true")
+        }
+        Ok(_) | Err(ClientError::Refused { .. }) if topic.starts_with(PREFIX) => return Ok(None),
+        Ok(_) | Err(ClientError::Refused { .. }) => {
+            format!("the brokers' {QUEUE}.prefix fits its name; by default that is {PREFIX}")
+        }
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Some(format!("warning: dead letters for {topic} are dropped unless {unless}")))
+}
+
+fn json(
+    view: &GroupView,
+    progress: &[Progress],
+    queue: Option<&Queue>,
+    now_ms: i64,
+) -> serde_json::Value {
+    let partitions = progress.iter().map(|one| {
+        serde_json::json!({
+            "topic": one.told.topic,
+            "partition": one.told.partition,
+            "start": one.told.start,
+            "end": one.end,
+            "lag": one.told.lag,
+            "lag_seconds": one.behind_ms(now_ms).map(|ms| ms / 1000),
+            "kept_until_ms": one.oldest.kept_until_ms(),
+            "kept_by_size": one.oldest.retention.map(|it| it.by_size),
+            "in_flight": one.told.acquired,
+            "oldest_lock_seconds": one.told.acquired_for_ms.map(|ms| ms / 1000),
+            "waiting_for_dead_letters": one.told.archiving,
+        })
+    });
+    serde_json::json!({
+        "group": view.id,
+        "state": view.state,
+        "protocol_type": view.protocol_type,
+        "protocol": view.protocol,
+        "members": members_json(view),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "lag": sum(progress, |told| told.lag),
+        "lag_seconds": longest_ms(progress, now_ms).map(|ms| ms / 1000),
+        "in_flight": sum(progress, |told| told.acquired),
+        "dead_letters": queue.map(|it| serde_json::json!({ "topic": it.topic, "records": it.records })),
+    })
+}
+
+/// `None` if no partition tells it.
+fn sum(progress: &[Progress], of: impl Fn(&ShareOffset) -> Option<i64>) -> Option<i64> {
+    progress.iter().filter_map(|one| of(&one.told)).reduce(|one, other| one + other)
+}
+
+/// How far the group is behind in time: the partition that is most.
+fn longest_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
+    progress.iter().filter_map(|one| one.behind_ms(now_ms)).max()
+}
+
+fn text(view: &GroupView, progress: &[Progress], queue: Option<&Queue>, now_ms: i64) -> String {
+    let lag = sum(progress, |told| told.lag).unwrap_or(0);
+    let members = view.members.len();
+    let mut text =
+        format!("share group {}  {}  {members} members  {lag} records left", view.id, view.state);
+    if let Some(behind) = longest_ms(progress, now_ms).filter(|_| lag > 0) {
+        text.push_str(&format!(", the oldest from {} ago", human_span(behind)));
+    }
+    if let Some(held) = sum(progress, |told| told.acquired).filter(|held| *held > 0) {
+        text.push_str(&format!("  {held} in flight"));
+    }
+    match queue {
+        None => {}
+        Some(Queue { topic, records: Some(records), .. }) => {
+            text.push_str(&format!("\ndead letters go to {topic}: {records} records there"));
+        }
+        Some(Queue { topic, records: None, .. }) => {
+            text.push_str(&format!(
+                "\ndead letters go to {topic}, which is not there, or not for you to see"
+            ));
+        }
+    }
+    if let Some(warning) = queue.and_then(|it| it.warning.as_ref()) {
+        text.push_str(&format!("\n{warning}"));
+    }
+    if !progress.is_empty() {
+        text.push_str(&format!("\n{}", partitions_text(progress, now_ms)));
+    }
+    text.push_str(&members_text(view));
+    text
+}
+
+fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
+    let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |it| it.to_string());
+    let span = |ms: Option<i64>| ms.map_or_else(|| "-".to_owned(), human_span);
+    let mut table = new_table(&[
+        "TOPIC",
+        "PARTITION",
+        "START",
+        "END",
+        "LAG",
+        "BEHIND",
+        "KEPT FOR",
+        "IN FLIGHT",
+        "OLDEST LOCK",
+        "TO DEAD LETTERS",
+    ]);
+    for one in progress {
+        table.add_row([
+            one.told.topic.clone(),
+            one.told.partition.to_string(),
+            number(one.told.start),
+            number(one.end),
+            number(one.told.lag),
+            span(one.behind_ms(now_ms)),
+            one.oldest.kept_for(now_ms),
+            number(one.told.acquired),
+            span(one.told.acquired_for_ms),
+            number(one.told.archiving),
+        ]);
+    }
+    table.trim_fmt()
+}

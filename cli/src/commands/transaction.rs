@@ -1,0 +1,267 @@
+//! `corelog transaction`: list, describe, abort, and find those that hang.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use client::{Admin, Cluster, OpenTransaction, TransactionView};
+
+use crate::support::args::ClusterArgs;
+use crate::support::error::CliError;
+use crate::support::print::{new_table, say};
+use crate::support::reach::{cluster_config, with_cluster};
+use crate::support::size::duration;
+use crate::support::unread::human_span;
+
+/// What to do with transactions.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TransactionCommand {
+    /// List transactional ids and their states.
+    #[command(after_help = "\
+Examples:
+  corelog transaction list
+  corelog transaction list --state Ongoing --json | jq -r .id")]
+    List(ListArgs),
+    /// Show the state of a transactional id, and which partitions are part of its transaction.
+    #[command(after_help = "\
+Examples:
+  corelog transaction describe billing-1
+  corelog transaction describe billing-1 --json")]
+    Describe(DescribeArgs),
+    /// Abort the open transaction of a transactional id. Its producer is fenced: it gets an error and must start over.
+    #[command(after_help = "\
+Examples:
+  corelog transaction abort billing-1")]
+    Abort(AbortArgs),
+    /// Find transactions that are open in a partition though no coordinator knows them. They keep readers of committed
+    /// records from going on.
+    #[command(after_help = "\
+It takes a transaction for hanging if its producer has written nothing for longer than any transaction may be open, and
+its coordinator does not count the partition as part of it.
+
+Examples:
+  corelog transaction hanging
+  corelog transaction hanging --topic orders
+  corelog transaction hanging --abort")]
+    Hanging(HangingArgs),
+}
+
+/// `transaction list`.
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    /// Only those in this state: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort.
+    #[arg(long, value_name = "STATE")]
+    state: Option<String>,
+    /// One JSON object per line.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `transaction describe`.
+#[derive(Debug, Args)]
+pub(crate) struct DescribeArgs {
+    /// The transactional ids.
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<String>,
+    /// One JSON object per id and line.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `transaction abort`.
+#[derive(Debug, Args)]
+pub(crate) struct AbortArgs {
+    /// The transactional ids.
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `transaction hanging`.
+#[derive(Debug, Args)]
+pub(crate) struct HangingArgs {
+    /// Only in this topic [default: all].
+    #[arg(long, short, value_name = "NAME")]
+    topic: Option<String>,
+    /// How long a transaction may be open: the brokers' transaction.max.timeout.ms.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "15m")]
+    older_than: Duration,
+    /// Abort what hangs, each in its partition.
+    #[arg(long)]
+    abort: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl TransactionCommand {
+    fn cluster(&self) -> &ClusterArgs {
+        match self {
+            Self::List(args) => &args.cluster,
+            Self::Describe(args) => &args.cluster,
+            Self::Abort(args) => &args.cluster,
+            Self::Hanging(args) => &args.cluster,
+        }
+    }
+}
+
+/// Runs the command and writes what it says to `out`.
+pub(crate) fn run(command: TransactionCommand, out: &mut dyn Write) -> Result<(), CliError> {
+    let config = cluster_config(command.cluster())?;
+    with_cluster(config, async |cluster: Cluster| match command {
+        TransactionCommand::List(args) => list(&cluster, &args, out).await,
+        TransactionCommand::Describe(args) => describe(&cluster, &args, out).await,
+        TransactionCommand::Abort(args) => abort(&cluster, &args, out).await,
+        TransactionCommand::Hanging(args) => hanging(&cluster, &args, out).await,
+    })
+}
+
+async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let mut all = Admin::new(cluster).list_transactions().await?;
+    if let Some(state) = &args.state {
+        all.retain(|one| one.state.eq_ignore_ascii_case(state));
+    }
+    if args.json {
+        for one in &all {
+            let line = serde_json::json!({
+                "id": one.id, "state": one.state, "producer_id": one.producer_id,
+            });
+            say(out, &line.to_string())?;
+        }
+        return Ok(());
+    }
+    let mut table = new_table(&["TRANSACTIONAL ID", "STATE", "PRODUCER ID"]);
+    for one in all {
+        table.add_row([one.id, one.state, one.producer_id.to_string()]);
+    }
+    say(out, &table.trim_fmt())
+}
+
+async fn describe(
+    cluster: &Cluster,
+    args: &DescribeArgs,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    for id in &args.ids {
+        let view = admin.describe_transaction(id).await?;
+        let open_ms = view.began_ms.map(|began| (cluster.world().wall_ms() - began).max(0));
+        if args.json {
+            say(out, &describe_json(&view, open_ms).to_string())?;
+        } else {
+            say(out, &describe_text(&view, open_ms))?;
+        }
+    }
+    Ok(())
+}
+
+fn describe_json(view: &TransactionView, open_ms: Option<i64>) -> serde_json::Value {
+    let partitions = view
+        .partitions
+        .iter()
+        .map(|(topic, partition)| serde_json::json!({ "topic": topic, "partition": partition }));
+    serde_json::json!({
+        "id": view.id,
+        "state": view.state,
+        "producer_id": view.producer_id,
+        "producer_epoch": view.producer_epoch,
+        "timeout_ms": view.timeout_ms,
+        "open_ms": open_ms,
+        "partitions": partitions.collect::<Vec<_>>(),
+    })
+}
+
+fn describe_text(view: &TransactionView, open_ms: Option<i64>) -> String {
+    let mut text = format!(
+        "transaction {}  {}  producer {}, epoch {}  aborted after {}",
+        view.id,
+        view.state,
+        view.producer_id,
+        view.producer_epoch,
+        human_span(view.timeout_ms.into()),
+    );
+    if let Some(open) = open_ms {
+        text.push_str(&format!("  open for {}", human_span(open)));
+    }
+    if !view.partitions.is_empty() {
+        let mut table = new_table(&["TOPIC", "PARTITION"]);
+        for (topic, partition) in &view.partitions {
+            table.add_row([topic.clone(), partition.to_string()]);
+        }
+        text.push_str(&format!("\n{}", table.trim_fmt()));
+    }
+    text
+}
+
+async fn abort(cluster: &Cluster, args: &AbortArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    for id in &args.ids {
+        admin.abort_transaction(id).await?;
+        say(
+            out,
+            &format!("{id} has no open transaction any more, and its producer must start over"),
+        )?;
+    }
+    Ok(())
+}
+
+async fn hanging(
+    cluster: &Cluster,
+    args: &HangingArgs,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let admin = Admin::new(cluster);
+    let topics = match &args.topic {
+        Some(topic) => vec![topic.clone()],
+        None => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
+    };
+    let now_ms = cluster.world().wall_ms();
+    let older_ms = i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
+    let mut old = Vec::new();
+    for topic in topics {
+        let open = admin.open_transactions(&topic).await?;
+        old.extend(open.into_iter().filter(|it| now_ms.saturating_sub(it.last_ms) > older_ms));
+    }
+    let hanging = unknown(&admin, old).await?;
+    if hanging.is_empty() {
+        return say(out, "no transaction hangs");
+    }
+    let mut table = new_table(&["TOPIC", "PARTITION", "FROM OFFSET", "PRODUCER ID", "SILENT FOR"]);
+    for one in &hanging {
+        if args.abort {
+            admin.abort_hanging(one).await?;
+        }
+        table.add_row([
+            one.place.0.clone(),
+            one.place.1.to_string(),
+            one.start_offset.to_string(),
+            one.producer_id.to_string(),
+            human_span(now_ms - one.last_ms),
+        ]);
+    }
+    let done = if args.abort { "aborted" } else { "hanging; --abort ends them" };
+    say(out, &format!("{}\n{} {done}", table.trim_fmt(), hanging.len()))
+}
+
+/// Those that are not part of what a coordinator has open.
+async fn unknown(
+    admin: &Admin,
+    old: Vec<OpenTransaction>,
+) -> Result<Vec<OpenTransaction>, CliError> {
+    let producers: BTreeSet<i64> = old.iter().map(|it| it.producer_id).collect();
+    let mut known = BTreeSet::new();
+    if !producers.is_empty() {
+        for one in admin.list_transactions().await? {
+            if producers.contains(&one.producer_id) {
+                let view = admin.describe_transaction(&one.id).await?;
+                known.extend(view.partitions.into_iter().map(|place| (one.producer_id, place)));
+            }
+        }
+    }
+    Ok(old.into_iter().filter(|it| !known.contains(&(it.producer_id, it.place.clone()))).collect())
+}

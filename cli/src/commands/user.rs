@@ -1,0 +1,104 @@
+//! `corelog user`: who may log in.
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use client::{Admin, Cluster};
+
+use crate::support::args::ClusterArgs;
+use crate::support::error::CliError;
+use crate::support::password::password;
+use crate::support::print::{new_table, say};
+use crate::support::reach::{cluster_config, with_cluster};
+
+/// What to do with users.
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserCommand {
+    /// Give a user a password: a new user or a new password.
+    #[command(after_help = "\
+The password is hashed here; the cluster keeps what it needs to check it, for SCRAM-SHA-256, SCRAM-SHA-512 and
+PLAIN. A line break at the end of the file does not belong to it. Connections with the old password end within
+seconds.
+
+Examples:
+  corelog user add alice --password-file alice.password
+  head -c 24 /dev/urandom | base64 | corelog user add alice --password-file -")]
+    Add(AddArgs),
+    /// List users and how they can log in.
+    List(ListArgs),
+    /// Remove a user's password. The user's connections close within seconds.
+    Remove(RemoveArgs),
+}
+
+/// `user add`.
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// The user's name.
+    name: String,
+    /// The file that the password is in; `-` is standard input.
+    #[arg(long, value_name = "FILE")]
+    password_file: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `user list`.
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    /// One JSON object per line.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// `user remove`.
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// The user's name.
+    name: String,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Runs the command and writes what it says to `out`.
+pub(crate) fn run(command: UserCommand, out: &mut dyn Write) -> Result<(), CliError> {
+    let args = match &command {
+        UserCommand::Add(args) => &args.cluster,
+        UserCommand::List(args) => &args.cluster,
+        UserCommand::Remove(args) => &args.cluster,
+    };
+    let config = cluster_config(args)?;
+    with_cluster(config, async |cluster: Cluster| {
+        let admin = Admin::new(&cluster);
+        match command {
+            UserCommand::Add(args) => {
+                let password = password(&args.password_file)?;
+                admin.set_password(&args.name, &password).await?;
+                say(out, &format!("user {} has a new password", args.name))
+            }
+            UserCommand::List(args) => list(&admin, args.json, out).await,
+            UserCommand::Remove(args) => {
+                admin.remove_user(&args.name).await?;
+                say(out, &format!("removed user {}", args.name))
+            }
+        }
+    })
+}
+
+async fn list(admin: &Admin, json: bool, out: &mut dyn Write) -> Result<(), CliError> {
+    let users = admin.list_users().await?;
+    if json {
+        for (name, mechanisms) in &users {
+            let line = serde_json::json!({ "name": name, "mechanisms": mechanisms });
+            say(out, &line.to_string())?;
+        }
+        return Ok(());
+    }
+    let mut table = new_table(&["USER", "MECHANISMS"]);
+    for (name, mechanisms) in &users {
+        table.add_row([name.clone(), mechanisms.join(", ")]);
+    }
+    say(out, &table.trim_fmt())
+}

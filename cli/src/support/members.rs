@@ -1,0 +1,115 @@
+//! By what the members of a cluster know each other: `[members]` of their files, and the certificates behind it.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use ::broker::config::FileMembers;
+use clap::Args;
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
+};
+use security::nodes::Node;
+use security::tls::{MEMBER, Members};
+
+use crate::support::error::CliError;
+use crate::support::print::say;
+
+/// `cluster certificates`.
+#[derive(Debug, Args)]
+pub(crate) struct CertificatesArgs {
+    /// The members, a certificate each: broker-1, coordinator-1, or broker-1+coordinator-1 for `corelog dev`. It is good for
+    /// these ids alone. One of any other name is good for every broker and coordinator.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Where the files go. An authority that is there already signs for more members.
+    #[arg(long, value_name = "DIR", default_value = "members")]
+    dir: PathBuf,
+}
+
+/// Reads what `[members]` names for `node`; paths begin in `folder`.
+pub(crate) fn load(file: &FileMembers, folder: &Path, node: Node) -> Result<Members, CliError> {
+    let read = |path: &Path| {
+        let path = folder.join(path);
+        fs::read(&path).map_err(|error| CliError::File { path, error })
+    };
+    let (ca, certificate, key) = (read(&file.ca)?, read(&file.certificate)?, read(&file.key)?);
+    let path = folder.join(&file.certificate);
+    let members = Members::new(&ca, &certificate, &key);
+    let members = members.and_then(|members| members.nodes.check(node).map(|()| members));
+    members.map_err(|what| CliError::Config { path, what })
+}
+
+/// The nodes that a member's name stands for; none if it is just a name.
+fn nodes(name: &str) -> Result<Vec<Node>, CliError> {
+    match name.split('+').map(str::parse).collect() {
+        Err(_) if !name.contains('+') => Ok(Vec::new()),
+        nodes => nodes.map_err(CliError::Usage),
+    }
+}
+
+/// Makes certificates for members, and an authority for them if there is none.
+pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<(), CliError> {
+    let (ca, ca_key) = (args.dir.join("ca.pem"), args.dir.join("ca.key"));
+    let failed = |path: &Path| {
+        let path = path.to_owned();
+        move |error| CliError::File { path, error }
+    };
+    fs::create_dir_all(&args.dir).map_err(failed(&args.dir))?;
+    if !ca.exists() {
+        let key = new_key()?;
+        let mut params = CertificateParams::new([]).map_err(unfit)?;
+        params.distinguished_name.push(DnType::CommonName, "Corelog members");
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        params.not_after = date_time_ymd(2100, 1, 1);
+        let signed = params.self_signed(&key).map_err(unfit)?;
+        write_secret(&ca_key, &key.serialize_pem()).map_err(failed(&ca_key))?;
+        fs::write(&ca, signed.pem()).map_err(failed(&ca))?;
+        say(out, &format!("{}: the authority; keep its key apart from the members", ca.display()))?;
+    }
+    let key = fs::read_to_string(&ca_key).map_err(failed(&ca_key))?;
+    let key = KeyPair::from_pem(&key).map_err(unfit)?;
+    // Its subject is all that members' certificates take over.
+    let mut params = CertificateParams::new([]).map_err(unfit)?;
+    params.distinguished_name.push(DnType::CommonName, "Corelog members");
+    let issuer = Issuer::new(params, key);
+    for name in &args.names {
+        let nodes = nodes(name)?;
+        let mut hosts = vec![MEMBER.to_owned(), "localhost".to_owned()];
+        hosts.extend(nodes.iter().map(|node| node.dns_name()));
+        hosts.extend(nodes.is_empty().then(|| name.clone()));
+        let mut params = CertificateParams::new(hosts).map_err(unfit)?;
+        params.distinguished_name.push(DnType::CommonName, name.as_str());
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.not_after = date_time_ymd(2100, 1, 1);
+        let key = new_key()?;
+        let signed = params.signed_by(&key, &issuer).map_err(unfit)?;
+        let (at, key_at) =
+            (args.dir.join(format!("{name}.pem")), args.dir.join(format!("{name}.key")));
+        write_secret(&key_at, &key.serialize_pem()).map_err(failed(&key_at))?;
+        fs::write(&at, signed.pem()).map_err(failed(&at))?;
+        let whom = if nodes.is_empty() { "every broker and coordinator" } else { name };
+        say(out, &format!("{}: for {whom}", at.display()))?;
+    }
+    Ok(())
+}
+
+fn new_key() -> Result<KeyPair, CliError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unfit)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+fn unfit(error: rcgen::Error) -> CliError {
+    CliError::Usage(error.to_string())
+}
+
+/// Writes a file that only its owner may read.
+fn write_secret(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut options = fs::OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())
+}

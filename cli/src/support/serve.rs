@@ -1,0 +1,201 @@
+//! What the commands that run a broker have in common: their flags, the file behind `--config`, the line that says `ready`.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use broker::Serving;
+use broker::config::{
+    BrokerConfig, ConfigError, FileConfig, Membership, Tuning, parse_advertised, parse_size,
+};
+use clap::Args;
+use protocol::BrokerId;
+use runtime::{Allowance, Io, UnknownIo};
+use security::nodes::Node;
+
+use crate::support::error::CliError;
+use crate::support::members;
+use crate::support::password::password;
+use crate::support::settings::in_one_line;
+use crate::support::size::Size;
+
+pub(crate) mod share;
+
+/// What the journal of each shard may grow to, unless it is said otherwise.
+const JOURNAL_BYTES: u64 = 512 << 20;
+
+/// Flags of `dev` and `broker`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ServeArgs {
+    /// The data directory, created if it is not there [default: ./corelog-data].
+    #[arg(long, value_name = "DIR")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Where Kafka clients connect [default: 127.0.0.1:9092].
+    #[arg(long, value_name = "HOST:PORT")]
+    kafka: Option<String>,
+    /// Where native clients connect [default: 127.0.0.1:9192].
+    #[arg(long, value_name = "HOST:PORT")]
+    native: Option<String>,
+    /// Where metrics and health are served [default: 127.0.0.1:9644].
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+    /// What Kafka clients are told to connect to [default: as --kafka].
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// How many cores serve [default: as many as this process may keep busy].
+    #[arg(long, value_name = "COUNT")]
+    shards: Option<usize>,
+    /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
+    #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
+    io: Option<Io>,
+    /// Memory for caches, over all shards [default: a quarter of what this process may use, at most 1GiB].
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<Size>,
+    /// Group commit: least time between small journal writes. Fewer IOPS and less CPU, but acknowledgements wait up to this long [default: 0].
+    #[arg(long, value_name = "MS", env = "CORELOG_JOURNAL_INTERVAL_MS")]
+    journal_interval_ms: Option<u8>,
+    /// Create this SCRAM user before any client can connect, unless it exists: the first user of a new cluster.
+    #[arg(long, value_name = "NAME=PASSWORD_FILE", value_parser = user_and_file)]
+    add_user: Vec<(String, PathBuf)>,
+    /// Read settings from this TOML file; flags win over it, unknown keys are errors.
+    #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
+    config: Option<PathBuf>,
+}
+
+fn user_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
+    let parts = text.split_once('=').filter(|(name, file)| !name.is_empty() && !file.is_empty());
+    let (name, file) = parts.ok_or("expected a name and a file, as in admin=admin.password")?;
+    Ok((name.to_owned(), file.into()))
+}
+
+impl ServeArgs {
+    /// The file behind `--config`, or nothing at all if none is named.
+    pub(crate) fn file(&self) -> Result<FileConfig, CliError> {
+        self.config.as_deref().map_or_else(|| Ok(FileConfig::default()), read_file)
+    }
+}
+
+/// Runs a broker until it is told to stop.
+pub(crate) fn run(config: BrokerConfig) -> Result<(), CliError> {
+    broker::run(config, announce)?;
+    Ok(())
+}
+
+/// The one line that scripts wait for.
+fn announce(serving: &Serving) {
+    crate::support::notify::ready();
+    let mut out = std::io::stdout().lock();
+    let Serving { kafka, native, admin, listeners, cluster_id, shards, io } = serving;
+    let others: String =
+        listeners.iter().map(|(name, address)| format!(", listener {name} {address}")).collect();
+    let io = io.map_or_else(|| "simulated".to_owned(), |io| io.to_string());
+    let said = writeln!(
+        out,
+        "ready: kafka {kafka}, native {native}, admin {admin}, cluster {cluster_id}, shards {shards}, io {io}{others}"
+    );
+    if said.and_then(|()| out.flush()).is_err() {
+        tracing::warn!("cannot write to standard output; continuing to serve");
+    }
+}
+
+fn read_file(path: &Path) -> Result<FileConfig, CliError> {
+    let named = |what: String| CliError::Config { path: path.to_owned(), what };
+    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
+    FileConfig::parse(&text).map_err(|error| match error {
+        ConfigError::Syntax(error) => named(in_one_line(&error, &text)),
+        error => named(error.to_string()),
+    })
+}
+
+/// Flags win over the file, the file over the defaults.
+pub(crate) fn merge(
+    args: &ServeArgs,
+    file: FileConfig,
+    broker_id: BrokerId,
+    mut membership: Membership,
+) -> Result<BrokerConfig, CliError> {
+    let (kafka_settings, scrub_interval) = (file.settings(), file.scrub_interval());
+    let authorization = file.authorization().map_err(usage)?;
+    let address = |flag: &Option<String>, file: Option<String>, default: &str| {
+        let text = flag.clone().or(file).unwrap_or_else(|| default.to_owned());
+        socket_addr(&text)
+    };
+    let size = |flag: Option<Size>, file: Option<&String>, default: u64| match (flag, file) {
+        (Some(size), _) => Ok(size.0),
+        (None, Some(text)) => parse_size(text).map_err(usage),
+        (None, None) => Ok(default),
+    };
+    let allowance = Allowance::of_this_process();
+    let shards = args.shards.or(file.shards).unwrap_or_else(|| share::shards(&allowance));
+    if shards == 0 {
+        return Err(CliError::Usage("--shards must be at least 1".to_owned()));
+    }
+    let io = args.io.map_or_else(|| io_of(file.io.as_deref()), |io| Ok(Some(io)))?;
+    let advertise = args.advertise.as_ref().or(file.advertise.as_ref());
+    // Paths in a file begin where it lies.
+    let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
+    let listeners = file.listeners.into_iter().map(|listener| {
+        let address = socket_addr(&listener.address)?;
+        listener.meant(address, folder).map_err(|error| CliError::Usage(error.to_string()))
+    });
+    let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+    let users = file.users.into_iter().map(|(name, user)| (name, folder.join(user.password_file)));
+    let users: BTreeMap<_, _> = users.chain(args.add_user.clone()).collect();
+    let users =
+        users.into_iter().map(|(name, file)| password(&file).map(|password| (name, password)));
+    membership.members = file
+        .members
+        .map(|it| members::load(&it, folder, Node::Broker(broker_id.get())))
+        .transpose()?;
+    let interval_ms = args.journal_interval_ms.or(file.journal_interval_ms).unwrap_or(0);
+    Ok(BrokerConfig {
+        broker_id,
+        membership,
+        dir: args.dir.clone().or(file.dir).unwrap_or_else(|| PathBuf::from("./corelog-data")),
+        kafka: address(&args.kafka, file.kafka, "127.0.0.1:9092")?,
+        native: address(&args.native, file.native, "127.0.0.1:9192")?,
+        admin: address(&args.admin, file.admin, "127.0.0.1:9644")?,
+        listeners,
+        users: users.collect::<Result<_, _>>()?,
+        advertise: advertise.map(|text| parse_advertised(text)).transpose().map_err(usage)?,
+        advertise_native: None,
+        rack: file.rack,
+        shards,
+        io,
+        memory_bytes: size(args.memory, file.memory.as_ref(), share::caches(&allowance))?,
+        journal_bytes: size(None, file.journal.as_ref(), JOURNAL_BYTES)?,
+        cluster_id: file.cluster_id,
+        scrub_interval,
+        any_file_system: file.any_file_system,
+        kafka_settings,
+        authorization,
+        limits: share::buffers(file.limits, &allowance, shards),
+        tuning: Tuning {
+            group_interval: Duration::from_millis(interval_ms.into()),
+            ..Tuning::default()
+        },
+    })
+}
+
+/// What a file says under `io`.
+pub(crate) fn io_of(word: Option<&str>) -> Result<Option<Io>, CliError> {
+    let io = word.map(str::parse).transpose();
+    io.map_err(|error: UnknownIo| CliError::Usage(error.to_string()))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+pub(crate) fn usage(error: ConfigError) -> CliError {
+    CliError::Usage(error.to_string())
+}
+
+pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, CliError> {
+    let wrong =
+        |reason: &str| CliError::Usage(format!("{text:?} is not a HOST:PORT address: {reason}"));
+    let mut found = text.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
+    found.next().ok_or_else(|| wrong("the name has no address"))
+}
+
+#[cfg(test)]
+mod tests;
