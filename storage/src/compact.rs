@@ -282,7 +282,7 @@ impl Inner {
         let ticket = self.say(log, &entry);
         log.set_making(None);
         self.update_dirty(log);
-        self.landed.notify_all();
+        self.memory.landed.notify_all();
         drop(held);
         // Before the entry is durable a crash goes back to the old segments.
         self.durable(ticket.0).await.map_err(|_fenced| Stopped::Changed)?;

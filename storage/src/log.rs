@@ -93,7 +93,7 @@ impl Drop for Flushing {
     fn drop(&mut self) {
         self.0.0.flushing.set(false);
         if let Some(store) = self.0.0.store.upgrade() {
-            store.landed.notify_all();
+            store.memory.landed.notify_all();
         }
     }
 }
@@ -333,7 +333,7 @@ impl Log {
         for segment in &old {
             self.forget_segment(store, segment.base);
         }
-        store.reads.forget(self.id());
+        store.memory.reads.forget(self.id());
         old
     }
 
@@ -412,7 +412,7 @@ impl Log {
     /// Waits until nobody else changes the log's files.
     pub(crate) async fn hold_files(&self, store: &Inner) -> std::io::Result<Flushing> {
         loop {
-            let landed = store.landed.notified();
+            let landed = store.memory.landed.notified();
             if let Some(held) = self.begin_flush() {
                 return Ok(held);
             }
@@ -427,7 +427,7 @@ impl Log {
     /// waits for the journal, and the journal perhaps for the flusher.
     pub(crate) async fn hold_to_flush(&self, store: &Inner) -> std::io::Result<Option<Flushing>> {
         loop {
-            let landed = store.landed.notified();
+            let landed = store.memory.landed.notified();
             if self.0.is_cut.get() {
                 return Ok(None);
             }

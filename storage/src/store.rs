@@ -73,22 +73,49 @@ pub(crate) struct Inner {
     pub(crate) disk: Disk,
     pub(crate) config: StoreConfig,
     pub(crate) paths: Paths,
+    pub(crate) journal: JournalState,
+    pub(crate) durability: Durability,
+    pub(crate) memory: Memory,
+    pub(crate) health: Health,
     pub(crate) logs: RefCell<BTreeMap<TopicPartition, Log>>,
     /// Also those being deleted.
     pub(crate) by_id: RefCell<BTreeMap<u32, Log>>,
     /// Partitions whose files are being removed.
     pub(crate) going: RefCell<BTreeSet<TopicPartition>>,
     pub(crate) next_log: Cell<u32>,
+    pub(crate) catch_up: catch_up::CatchUp,
+    pub(crate) files: OpenFiles,
+    pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
+    /// Idempotent producers that all logs together remember.
+    pub(crate) producers: Cell<usize>,
+    /// One that was silent for longer is forgotten.
+    pub(crate) producer_silence_max_ms: Cell<i64>,
+    pub(crate) compaction: crate::compact::Progress,
+    pub(crate) retention: schedule::Schedule,
+    pub(crate) counters: Counters,
+}
+
+/// The journal writer: the groups being collected or written, the ring files and the superblock.
+pub(crate) struct JournalState {
     pub(crate) gathers: RefCell<Gathers>,
     /// Groups being written, in order.
     pub(crate) flight: RefCell<VecDeque<Flying>>,
     pub(crate) ring: RefCell<Ring>,
     pub(crate) pace: pace::Pace,
-    pub(crate) catch_up: catch_up::CatchUp,
     pub(crate) superblock: RefCell<Superblock>,
     /// Of those who write it, one at a time.
     pub(crate) superblock_turn: Semaphore,
     pub(crate) incarnation: Cell<u32>,
+    /// A checkpoint waits for groups below this: they may use the last free file.
+    pub(crate) reserved_below: Cell<u64>,
+    pub(crate) growing: Cell<bool>,
+    pub(crate) marker_due: Cell<bool>,
+    pub(crate) last_group_said_something: Cell<bool>,
+    pub(crate) wake_writer: Notify,
+}
+
+/// How much of the journal is durable, and the tasks that wait for more.
+pub(crate) struct Durability {
     /// Every group up to this sequence is durable.
     pub(crate) durable_sequence: Cell<u64>,
     /// Every group that ends here or before is durable.
@@ -97,9 +124,10 @@ pub(crate) struct Inner {
     pub(crate) group_took: Cell<Duration>,
     /// Tasks that wait for a ticket, in order of tickets.
     pub(crate) waiting: RefCell<VecDeque<(u64, Vec<std::task::Waker>)>>,
-    /// A checkpoint waits for groups below this: they may use the last free file.
-    pub(crate) reserved_below: Cell<u64>,
-    pub(crate) fence: RefCell<Option<FenceReason>>,
+}
+
+/// The log data held in memory, and the signals that drive flushing and backpressure.
+pub(crate) struct Memory {
     /// Bytes in memory and journal only.
     pub(crate) unflushed: Cell<u64>,
     /// Capacity of all chunks of logs.
@@ -107,36 +135,28 @@ pub(crate) struct Inner {
     pub(crate) cache_order: RefCell<VecDeque<CachedChunk>>,
     /// Logs with bytes that are not flushed, by the ring generation of the oldest.
     pub(crate) dirty: RefCell<BTreeSet<(u64, u32)>>,
-    pub(crate) files: OpenFiles,
-    pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
     pub(crate) reads: crate::log::disk::ReadCache,
-    /// The file system had no room at the last attempt.
-    pub(crate) disk_full: Cell<bool>,
     /// Everything is to be flushed and checkpointed.
     pub(crate) release_all: Cell<bool>,
-    /// Idempotent producers that all logs together remember.
-    pub(crate) producers: Cell<usize>,
-    /// One that was silent for longer is forgotten.
-    pub(crate) producer_silence_max_ms: Cell<i64>,
-    pub(crate) compaction: crate::compact::Progress,
-    pub(crate) retention: schedule::Schedule,
-    pub(crate) closing: Cell<bool>,
-    /// Background tasks end.
-    pub(crate) stopped: Cell<bool>,
-    pub(crate) growing: Cell<bool>,
-    pub(crate) marker_due: Cell<bool>,
-    pub(crate) last_group_said_something: Cell<bool>,
-    pub(crate) wake_writer: Notify,
     pub(crate) wake_flusher: Notify,
     /// Room in memory, in the ring, or a group came back.
     pub(crate) room: Notify,
-    /// The disk failed.
-    pub(crate) fencing: Notify,
     pub(crate) landed: Notify,
     pub(crate) released: Notify,
+}
+
+/// Whether the store accepts writes: disk failure, full disk and shutdown.
+pub(crate) struct Health {
+    pub(crate) fence: RefCell<Option<FenceReason>>,
+    /// The disk failed.
+    pub(crate) fencing: Notify,
+    /// The file system had no room at the last attempt.
+    pub(crate) disk_full: Cell<bool>,
+    pub(crate) closing: Cell<bool>,
+    /// Background tasks end.
+    pub(crate) stopped: Cell<bool>,
     /// Rules applied since the start.
     pub(crate) rules: Cell<[u32; Rule::ALL.len()]>,
-    pub(crate) counters: Counters,
 }
 
 impl Store {
@@ -270,7 +290,7 @@ impl Store {
 
     /// Whether everything up to the ticket is durable.
     pub fn is_durable(&self, ticket: Ticket) -> bool {
-        self.0.durable_sequence.get() >= ticket.0
+        self.0.durability.durable_sequence.get() >= ticket.0
     }
 
     /// Waits until everything up to the ticket is durable.
@@ -283,18 +303,18 @@ impl Store {
 
     /// The newest ticket given out.
     pub fn newest_ticket(&self) -> Ticket {
-        Ticket(self.0.gathers.borrow().next_sequence - 1)
+        Ticket(self.0.journal.gathers.borrow().next_sequence - 1)
     }
 
     /// Why the store takes nothing more, if it does not.
     pub fn fenced(&self) -> Option<FenceReason> {
-        self.0.fence.borrow().clone()
+        self.0.health.fence.borrow().clone()
     }
 
     /// Waits until the store takes nothing more because its disk failed.
     pub async fn until_fenced(&self) -> FenceReason {
         loop {
-            let fencing = self.0.fencing.notified();
+            let fencing = self.0.health.fencing.notified();
             if let Some(reason) = self.fenced() {
                 return reason;
             }
@@ -309,7 +329,7 @@ impl Store {
     /// The directory is fenced.
     pub async fn room(&self) -> Result<(), Fenced> {
         loop {
-            let changed = self.0.room.notified();
+            let changed = self.0.memory.room.notified();
             if self.0.refuses() {
                 return Err(Fenced);
             }
@@ -323,7 +343,7 @@ impl Store {
     /// Whether appends are refused because the file system is full, not because the disk is slower
     /// than they are.
     pub fn is_disk_full(&self) -> bool {
-        self.0.disk_full.get()
+        self.0.health.disk_full.get()
     }
 
     /// Writes everything out, says that it did, and stops. The next start finds a clean mark.
@@ -332,13 +352,13 @@ impl Store {
     /// The directory is fenced; then the next start is an unclean one.
     pub async fn close(&self) -> Result<(), Fenced> {
         let inner = &self.0;
-        inner.closing.set(true);
-        inner.room.notify_all();
-        let outcome = if inner.fence.borrow().is_some() {
+        inner.health.closing.set(true);
+        inner.memory.room.notify_all();
+        let outcome = if inner.health.fence.borrow().is_some() {
             Err(Fenced)
         } else {
             let sequence = {
-                let mut gathers = inner.gathers.borrow_mut();
+                let mut gathers = inner.journal.gathers.borrow_mut();
                 gathers.cut();
                 let sequence = gathers.next_sequence;
                 let mut entry = Vec::new();
@@ -347,7 +367,7 @@ impl Store {
                 gathers.cut();
                 given
             };
-            inner.wake_writer.notify_one();
+            inner.journal.wake_writer.notify_one();
             inner.durable(sequence).await
         };
         inner.stop();
@@ -357,7 +377,7 @@ impl Store {
     /// How often each recovery rule was applied, at the start and since, in the order of
     /// [`Rule::ALL`].
     pub fn rules(&self) -> [u32; Rule::ALL.len()] {
-        self.0.rules.get()
+        self.0.health.rules.get()
     }
 
     /// What the store did so far.
@@ -403,63 +423,64 @@ impl Store {
 impl Inner {
     /// Nothing more is taken.
     pub(crate) fn refuses(&self) -> bool {
-        self.closing.get() || self.fence.borrow().is_some()
+        self.health.closing.get() || self.health.fence.borrow().is_some()
     }
 
     /// Whether appends need not wait.
     pub(crate) fn has_room(&self) -> bool {
-        self.unflushed.get() < self.config.unflushed_bytes && !self.disk_full.get()
+        self.memory.unflushed.get() < self.config.unflushed_bytes && !self.health.disk_full.get()
     }
 
     /// Whether an append is refused. Those who wait for room first go beyond the limit by what one
     /// of them brings; this is for those who cannot wait, and for a disk that lets nobody in.
     pub(crate) fn is_full(&self) -> bool {
         let limit = self.config.unflushed_bytes.saturating_add(self.config.request_bytes);
-        self.unflushed.get() >= limit || self.disk_full.get()
+        self.memory.unflushed.get() >= limit || self.health.disk_full.get()
     }
 
     /// Adds an entry for a log; returns its ticket.
     pub(crate) fn say(&self, log: &Log, entry: &Entry<'_>) -> Ticket {
         let mut bytes = Vec::new();
         entry.encode(&mut bytes);
-        let sequence = self.gathers.borrow_mut().add_entry(self.config.tuning.group_bytes, bytes);
+        let sequence =
+            self.journal.gathers.borrow_mut().add_entry(self.config.tuning.group_bytes, bytes);
         log.said(sequence);
-        self.wake_writer.notify_one();
+        self.journal.wake_writer.notify_one();
         Ticket(sequence)
     }
 
     /// The disk failed: nothing more is believed of it, everybody who waits is told.
     pub(crate) fn fence(&self, what: &'static str, error: io::Error) {
-        if self.fence.borrow().is_some() {
+        if self.health.fence.borrow().is_some() {
             return;
         }
         tracing::error!(%error, what, "log directory fenced");
-        *self.fence.borrow_mut() = Some(FenceReason { what, error: Rc::new(error) });
-        self.fencing.notify_all();
+        *self.health.fence.borrow_mut() = Some(FenceReason { what, error: Rc::new(error) });
+        self.health.fencing.notify_all();
         self.wake_everyone();
     }
 
     /// Background tasks end; whoever waits is woken.
     pub(crate) fn stop(&self) {
-        self.stopped.set(true);
+        self.health.stopped.set(true);
         self.wake_everyone();
     }
 
     /// Whether background tasks should end.
     pub(crate) fn ends(&self) -> bool {
-        self.stopped.get() || self.fence.borrow().is_some()
+        self.health.stopped.get() || self.health.fence.borrow().is_some()
     }
 
     fn wake_everyone(&self) {
-        let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
+        let waiting = std::mem::take(&mut *self.durability.waiting.borrow_mut());
         for (_, wakers) in waiting {
             wakers.into_iter().for_each(std::task::Waker::wake);
         }
-        self.wake_writer.notify_one();
-        self.wake_flusher.notify_one();
-        self.room.notify_all();
-        self.landed.notify_all();
-        self.released.notify_all();
+        self.journal.wake_writer.notify_one();
+        self.memory.wake_flusher.notify_one();
+        self.memory.room.notify_all();
+        self.memory.landed.notify_all();
+        self.memory.released.notify_all();
         let logs: Vec<_> = self.by_id.borrow().values().cloned().collect();
         for log in logs {
             log.wake();
@@ -467,9 +488,9 @@ impl Inner {
     }
 
     pub(crate) fn sub_unflushed(&self, bytes: u32) {
-        self.unflushed.set(self.unflushed.get().saturating_sub(u64::from(bytes)));
-        if bytes > 0 && self.room.waiting() > 0 && self.has_room() {
-            self.room.notify_all();
+        self.memory.unflushed.set(self.memory.unflushed.get().saturating_sub(u64::from(bytes)));
+        if bytes > 0 && self.memory.room.waiting() > 0 && self.has_room() {
+            self.memory.room.notify_all();
         }
         self.flush_if_full();
     }
@@ -477,7 +498,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.stopped.set(true);
+        self.health.stopped.set(true);
     }
 }
 

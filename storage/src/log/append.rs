@@ -107,7 +107,7 @@ impl Log {
     ) -> Result<Appended, AppendError> {
         let store = self.0.store.upgrade().ok_or(AppendError::Deleted)?;
         if store.refuses() {
-            let fenced = store.fence.borrow().is_some();
+            let fenced = store.health.fence.borrow().is_some();
             return Err(if fenced { AppendError::Fenced } else { AppendError::Deleted });
         }
         let config = &*self.0.config.borrow();
@@ -117,7 +117,7 @@ impl Log {
         }
         let bytes = batch.bytes().len();
         if store.is_full() {
-            store.wake_flusher.notify_one();
+            store.memory.wake_flusher.notify_one();
             return Err(AppendError::Full);
         }
         let end = self.0.state.borrow().end;
@@ -138,7 +138,8 @@ impl Log {
         let run = Run { log: self.0.id, segment, first: end, next };
         let pending = PendingRun { log: self.clone(), run, from, to };
         let group_bytes = store.config.tuning.group_bytes;
-        let sequence = store.gathers.borrow_mut().add_run(group_bytes, &mut open_run, pending);
+        let sequence =
+            store.journal.gathers.borrow_mut().add_run(group_bytes, &mut open_run, pending);
         self.0.open_run.set(if is_marker { NO_RUN } else { open_run });
         self.0.last_ticket.set(sequence);
         store.appended(bytes);
@@ -313,7 +314,7 @@ impl Log {
             if let Some(part) = parts.back_mut() {
                 let padding = part.pad();
                 part.sealed = true;
-                store.unflushed.set(store.unflushed.get() + u64::from(padding));
+                store.memory.unflushed.set(store.memory.unflushed.get() + u64::from(padding));
             }
             parts.push_back(Part::new(base, 0));
         }
@@ -357,7 +358,7 @@ impl Log {
         let batch_crc = header.crc();
         let new_producer =
             state.place(&placed, |crc| crc_over_pieces(crc, &stamped.bytes, records, batch_crc));
-        store.unflushed.set(store.unflushed.get() + u64::from(grown));
+        store.memory.unflushed.set(store.memory.unflushed.get() + u64::from(grown));
         if new_producer {
             let is_on_trust = context.origin == Origin::Client && header.base_sequence() > 0;
             count(&store.counters.trusted_producers, u64::from(is_on_trust));
@@ -408,7 +409,7 @@ impl Log {
     /// How large a chunk is worth it: it doubles with the log's traffic, and many busy logs get
     /// less each.
     fn next_chunk_bytes(&self, store: &Inner, batch_bytes: u32) -> usize {
-        let busy = store.dirty.borrow().len().max(1) as u64;
+        let busy = store.memory.dirty.borrow().len().max(1) as u64;
         let share = (store.config.unflushed_bytes / 2 / busy) as usize;
         let most = share.clamp(BLOCK_BYTES, store.config.tuning.chunk_bytes);
         let wanted = self.0.chunk_bytes.get().max(batch_bytes as usize);
@@ -423,16 +424,16 @@ impl Inner {
         let counters = &self.counters;
         count(&counters.appended_bytes, bytes as u64);
         count(&counters.batches, 1);
-        self.wake_writer.notify_one();
-        if self.cached.get() > self.config.cache_bytes {
+        self.journal.wake_writer.notify_one();
+        if self.memory.cached.get() > self.config.cache_bytes {
             self.evict(EVICT_TRIES);
         }
     }
 
     /// A log got a new chunk.
     pub(crate) fn chunk_made(&self, place: crate::store::CachedChunk, capacity: usize) {
-        self.cached.set(self.cached.get() + capacity as u64);
-        self.cache_order.borrow_mut().push_back(place);
+        self.memory.cached.set(self.memory.cached.get() + capacity as u64);
+        self.memory.cache_order.borrow_mut().push_back(place);
     }
 }
 

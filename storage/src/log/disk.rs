@@ -68,7 +68,7 @@ impl Log {
             };
             let base = self.with_state(|state| state.segments.get(at).map(|it| it.base));
             let Some(base) = base else { continue };
-            if store.reads.await_coming(self.0.id, wanted.from).await {
+            if store.memory.reads.await_coming(self.0.id, wanted.from).await {
                 // Much may have changed meanwhile.
                 continue;
             }
@@ -90,11 +90,16 @@ impl Log {
     /// not there, it is read while he is busy with what he got, unless the disk has too much to do.
     fn read_ahead(&self, store: &Rc<Inner>, regions: &Regions, wanted: &Wanted, next: i64) {
         let (id, base) = (self.0.id, regions.base);
-        let goes_on = store.reads.goes_on(id, wanted.from, next);
+        let goes_on = store.memory.reads.goes_on(id, wanted.from, next);
         let more = self.with_state(|state| state.segment(base).is_some_and(|it| next < it.end));
         // A device that is read as fast as it can lets writers wait for seconds.
         let busy = store.disk_is_slow();
-        if !goes_on || !more || busy || next < regions.end_offset || !store.reads.comes(id, next) {
+        if !goes_on
+            || !more
+            || busy
+            || next < regions.end_offset
+            || !store.memory.reads.comes(id, next)
+        {
             return;
         }
         let (log, store) = (self.clone(), Rc::clone(store));
@@ -103,7 +108,7 @@ impl Log {
         store.world.clone().spawn(TaskClass::Serve, async move {
             // Whoever asks for it meets the error himself.
             let _unless_damaged = log.read_regions(&store, base, next, bytes_wanted).await;
-            store.reads.is_here(id);
+            store.memory.reads.is_here(id);
         });
     }
 
@@ -116,7 +121,7 @@ impl Log {
         bytes_wanted: usize,
     ) -> Result<Option<Rc<Regions>>, ReadError> {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
-        let cached = store.reads.regions(self.0.id, base, from);
+        let cached = store.memory.reads.regions(self.0.id, base, from);
         if let Some(regions) = &cached {
             // Regions at the end may have grown since.
             let whole = self.with_state(|state| {
@@ -141,7 +146,7 @@ impl Log {
         let Some(name) = self.segment_name(base) else { return Ok(None) };
         let found = self.verified_regions(name, from, bytes_wanted).await?;
         if let Some(regions) = &found {
-            store.reads.keep_regions(regions);
+            store.memory.reads.keep_regions(regions);
         }
         Ok(found)
     }
@@ -329,7 +334,7 @@ impl Log {
         base: i64,
         number: u32,
     ) -> Result<Option<Rc<IndexPage>>, ReadError> {
-        if let Some(page) = store.reads.page(self.0.id, base, number) {
+        if let Some(page) = store.memory.reads.page(self.0.id, base, number) {
             return Ok(Some(page));
         }
         let partition = self.partition();
@@ -359,7 +364,7 @@ impl Log {
         match page {
             Ok(page) => {
                 let page = Rc::new(page);
-                store.reads.keep_page(self.0.id, &page);
+                store.memory.reads.keep_page(self.0.id, &page);
                 Ok(Some(page))
             }
             Err(bad) => {

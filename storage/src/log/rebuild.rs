@@ -35,7 +35,7 @@ impl Log {
     ) -> Result<(), ReadError> {
         let Some(_busy) = self.begin_flush() else {
             // The flusher adds pages just now, and may take its time.
-            let landed = store.landed.notified();
+            let landed = store.memory.landed.notified();
             let _either = store.world.timeout(FLUSHER_TAKES, landed).await;
             return Ok(());
         };
@@ -84,7 +84,7 @@ impl Log {
                 segment.paged_timestamp = largest;
             }
         });
-        store.reads.forget(self.0.id);
+        store.memory.reads.forget(self.0.id);
         Ok(())
     }
 

@@ -91,7 +91,7 @@ impl Log {
             part.base != base
         });
         store.sub_unflushed(freed);
-        store.cached.set(store.cached.get().saturating_sub(held as u64));
+        store.memory.cached.set(store.memory.cached.get().saturating_sub(held as u64));
         store.files.forget(self.id(), base);
     }
 }

@@ -32,7 +32,7 @@ impl Drop for Cutting<'_> {
         self.0.0.cutting.set(false);
         self.0.0.is_cut.set(false);
         if let Some(store) = self.0.0.store.upgrade() {
-            store.landed.notify_all();
+            store.memory.landed.notify_all();
         }
     }
 }
@@ -130,7 +130,7 @@ impl Log {
     /// One at a time.
     async fn begin_cutting(&self, store: &Inner) -> Result<Cutting<'_>, StoreError> {
         loop {
-            let landed = store.landed.notified();
+            let landed = store.memory.landed.notified();
             if !self.0.cutting.replace(true) {
                 return Ok(Cutting(self));
             }
@@ -144,7 +144,7 @@ impl Log {
     /// Waits until all of the log is in its segments.
     async fn write_out(&self, store: &Rc<Inner>) -> Result<(), StoreError> {
         loop {
-            let landed = store.landed.notified();
+            let landed = store.memory.landed.notified();
             if self.is_going() {
                 return Err(StoreError::NotFound);
             }
@@ -174,7 +174,7 @@ impl Log {
     fn owes_nothing(&self, store: &Inner) -> bool {
         let settled =
             |part: &Part| part.unflushed() == 0 && part.outstanding.is_empty() && !part.preparing;
-        let said = store.durable_sequence.get() >= self.last_ticket().0;
+        let said = store.durability.durable_sequence.get() >= self.last_ticket().0;
         said && !self.is_going() && self.with_parts(|parts| parts.iter().all(settled))
     }
 
@@ -217,14 +217,14 @@ impl Log {
         let mut fresh = Part::new(end, 0);
         fresh.preparing = true;
         self.with_parts(|parts| parts.push_back(fresh));
-        store.reads.forget(self.id());
+        store.memory.reads.forget(self.id());
         self.0.cuts.set(self.0.cuts.get() + 1);
         self.0.durable.set(if emptied { end } else { self.0.durable.get().min(end) });
         self.check();
         let told = emptied && knows > 0;
         if told {
             // Both entries are in one group then: a crash leaves both or neither.
-            store.gathers.borrow_mut().cut();
+            store.journal.gathers.borrow_mut().cut();
         }
         let entry = Entry::Truncate { log: self.id(), to: end, emptied, kept: &record };
         let Ticket(mut sequence) = store.say(self, &entry);
@@ -235,7 +235,7 @@ impl Log {
         }
         store.update_dirty(self);
         self.0.is_cut.set(true);
-        store.landed.notify_all();
+        store.memory.landed.notify_all();
         self.wake();
         store.durable(sequence).await?;
         store.settled().await?;

@@ -30,12 +30,12 @@ impl Inner {
     /// comes to it by and by.
     pub(crate) async fn let_go_of_replayed(self: Rc<Self>) {
         for _ in 0..IDLE_TRIES {
-            let before = self.durable_sequence.get();
+            let before = self.durability.durable_sequence.get();
             self.world.sleep(IDLE).await;
             if self.refuses() {
                 return;
             }
-            if self.durable_sequence.get() == before {
+            if self.durability.durable_sequence.get() == before {
                 // A fenced store has said why.
                 if self.flush_all().await.is_ok() {
                     self.evict_down_to(0, usize::MAX);
@@ -71,7 +71,7 @@ impl Inner {
 
     /// Whether it is time to look at the limits of age and size.
     async fn retention_reach(&self) -> Reach {
-        let free = if self.disk_full.get() {
+        let free = if self.health.disk_full.get() {
             Some(0)
         } else if self.retention.wants_to_look(self.world.now()) {
             self.disk.free_bytes(&self.paths.shard).await.ok()
@@ -92,9 +92,9 @@ impl Inner {
             log.drop_segment(self, name.base);
         }
         self.remove_segment_files(log, &names).await;
-        self.reads.forget(log.id());
+        self.memory.reads.forget(log.id());
         self.update_dirty(log);
-        self.landed.notify_all();
+        self.memory.landed.notify_all();
     }
 
     /// Removes the files of segments that the log no longer has.
@@ -121,7 +121,7 @@ impl Inner {
             return;
         }
         while log.is_flushing() {
-            let landed = self.landed.notified();
+            let landed = self.memory.landed.notified();
             self.update_dirty(&log);
             if self.ends() {
                 return;
@@ -160,9 +160,9 @@ impl Inner {
         let producers = log.with_state(|state| state.producers.len());
         self.knows_fewer_producers(producers);
         self.files.forget_log(log.id());
-        self.reads.forget(log.id());
+        self.memory.reads.forget(log.id());
         self.update_dirty(log);
-        self.landed.notify_all();
+        self.memory.landed.notify_all();
     }
 
     async fn remove_dir(&self, log: &Log) -> io::Result<()> {
@@ -223,17 +223,17 @@ impl Inner {
 
     /// Adds a file to the ring, in the background.
     pub(crate) fn grow_soon(self: &Rc<Self>) {
-        if self.growing.replace(true) {
+        if self.journal.growing.replace(true) {
             return;
         }
         let (inner, world) = (self.clone(), self.world.clone());
         world.spawn(TaskClass::Serve, async move {
-            while !inner.ends() && inner.ring.borrow().wants_growth(inner.busy_logs()) {
-                let file_bytes = inner.ring.borrow().file_bytes;
-                let used = file_bytes * inner.ring.borrow().slots() as u64;
+            while !inner.ends() && inner.journal.ring.borrow().wants_growth(inner.busy_logs()) {
+                let file_bytes = inner.journal.ring.borrow().file_bytes;
+                let used = file_bytes * inner.journal.ring.borrow().slots() as u64;
                 let free = inner.disk.free_bytes(&inner.paths.shard).await.unwrap_or(0);
                 if used + file_bytes > (free + used) / 10 {
-                    let ring = &mut *inner.ring.borrow_mut();
+                    let ring = &mut *inner.journal.ring.borrow_mut();
                     ring.slots_wanted = ring.slots();
                     break;
                 }
@@ -242,16 +242,16 @@ impl Inner {
                     break;
                 }
             }
-            inner.growing.set(false);
+            inner.journal.growing.set(false);
         });
     }
 
     /// Adds a file to the ring: written with zeros behind its mark, synced, its name durable, and counted in the
     /// superblock, before it is used.
     pub(crate) async fn grow(&self) -> io::Result<()> {
-        let turn = self.superblock_turn.acquire(1).await;
+        let turn = self.journal.superblock_turn.acquire(1).await;
         let (slot, file_bytes) = {
-            let ring = self.ring.borrow();
+            let ring = self.journal.ring.borrow();
             (ring.files.len() as u32, ring.file_bytes)
         };
         if slot >= RING_SLOTS_MAX {
@@ -271,20 +271,20 @@ impl Inner {
             self.fence("write the superblock", error);
             return Err(told);
         }
-        let mut ring = self.ring.borrow_mut();
+        let mut ring = self.journal.ring.borrow_mut();
         ring.files.push(Some(Rc::new(file)));
         ring.usable += 1;
         ring.free.push_back(slot);
         drop(ring);
-        self.released.notify_all();
+        self.memory.released.notify_all();
         Ok(())
     }
 
     /// Counts a rule that was applied after the start.
     pub(crate) fn hit(&self, rule: Rule) {
-        let mut rules = self.rules.get();
+        let mut rules = self.health.rules.get();
         rules[rule as usize] += 1;
-        self.rules.set(rules);
+        self.health.rules.set(rules);
     }
 }
 

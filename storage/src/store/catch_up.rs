@@ -91,7 +91,7 @@ impl Inner {
     ) -> io::Result<ReadBlock> {
         let reads = &self.catch_up;
         let lately = reads.landed.get().is_some_and(|it| self.world.now().since(it) < APPENDS_LAST);
-        if !lately && self.flight.borrow().is_empty() {
+        if !lately && self.journal.flight.borrow().is_empty() {
             return file.read_at(range.start.into(), range.len()).await;
         }
         // In a task of its own. The caller's may be one in the background, or wait for a peer that does not read, and all
@@ -143,14 +143,15 @@ impl Inner {
 
     /// Bytes of reads that may be under way for what is being written; whole blocks.
     fn readers_due(&self) -> u32 {
-        let flying: usize = self.flight.borrow().iter().map(|it| it.bytes).sum();
+        let flying: usize = self.journal.flight.borrow().iter().map(|it| it.bytes).sum();
         let written = flying.max(self.catch_up.landed_bytes.get());
         round_down((2 * written).min(WINDOW_MAX as usize) as u32)
     }
 
     /// A durable write is two requests to most devices, and would wait for a piece before each.
     async fn let_a_group_land(&self) {
-        let oldest = self.flight.borrow().front().map(|it| (it.sequence, it.since + WAIT_MAX));
+        let oldest =
+            self.journal.flight.borrow().front().map(|it| (it.sequence, it.since + WAIT_MAX));
         let now = self.world.now();
         if let Some((sequence, until)) = oldest.filter(|(_, until)| now < *until) {
             // What has become of it is for those who append: a store that is fenced can still be read.

@@ -41,7 +41,7 @@ enum Need {
 /// Runs until the store stops.
 pub(crate) async fn run(inner: Rc<Inner>) {
     loop {
-        let woken = inner.wake_flusher.notified();
+        let woken = inner.memory.wake_flusher.notified();
         if inner.ends() {
             return;
         }
@@ -52,12 +52,12 @@ pub(crate) async fn run(inner: Rc<Inner>) {
         match inner.flush_pass(need).await {
             Ok(false) => woken.await,
             Ok(true) => {
-                if inner.disk_full.replace(false) {
-                    inner.room.notify_all();
+                if inner.health.disk_full.replace(false) {
+                    inner.memory.room.notify_all();
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                if !inner.disk_full.replace(true) {
+                if !inner.health.disk_full.replace(true) {
                     tracing::warn!(%error, "no room on the disk: appends are refused");
                 }
                 inner.world.sleep(Duration::from_millis(50)).await;
@@ -69,23 +69,23 @@ pub(crate) async fn run(inner: Rc<Inner>) {
 
 impl Inner {
     fn flush_need(&self) -> Option<Need> {
-        if self.release_all.get() {
+        if self.memory.release_all.get() {
             return Some(Need::All);
         }
-        let ring = self.ring.borrow();
+        let ring = self.journal.ring.borrow();
         if ring.wants_release()
             && !(ring.wants_growth(self.busy_logs()) && ring.free.len() > 1)
             && let Some(cut) = ring.cut()
         {
             return Some(Need::Release(cut));
         }
-        let full = self.unflushed.get() > self.flush_from();
-        (full || self.disk_full.get()).then_some(Need::Room)
+        let full = self.memory.unflushed.get() > self.flush_from();
+        (full || self.health.disk_full.get()).then_some(Need::Room)
     }
 
     /// Logs that share memory and ring.
     pub(crate) fn busy_logs(&self) -> usize {
-        self.dirty.borrow().len()
+        self.memory.dirty.borrow().len()
     }
 
     /// Bytes in memory from which on the flusher writes: it keeps pace with the appends from there
@@ -94,14 +94,14 @@ impl Inner {
     /// a ring that will not grow.
     pub(crate) fn flush_from(&self) -> u64 {
         let memory = self.config.unflushed_bytes / 4 * 3;
-        let ring = self.ring.borrow();
+        let ring = self.journal.ring.borrow();
         if ring.may_grow(self.busy_logs()) { memory } else { memory.min(ring.bytes() / 8 * 3) }
     }
 
     /// Has the flusher look whether there is something to write, if memory is scarce.
     pub(crate) fn flush_if_full(&self) {
-        if self.unflushed.get() > self.flush_from() {
-            self.wake_flusher.notify_one();
+        if self.memory.unflushed.get() > self.flush_from() {
+            self.memory.wake_flusher.notify_one();
         }
     }
 
@@ -112,8 +112,8 @@ impl Inner {
                 self.set_pace(cut.number);
                 self.flush_dirty(Some(cut.number), Depth::Below(cut.number)).await?;
                 self.checkpoint(cut.first).await?;
-                self.ring.borrow_mut().release(cut.number);
-                self.released.notify_all();
+                self.journal.ring.borrow_mut().release(cut.number);
+                self.memory.released.notify_all();
             }
             Need::Room => {
                 // If memory is full of last blocks they go, too.
@@ -121,22 +121,22 @@ impl Inner {
                 let mut full = depths.map(|depth| (self.fullest(depth), depth));
                 match full.find(|(logs, _)| !logs.is_empty()) {
                     Some((logs, depth)) => self.flush_logs(&logs, depth).await?,
-                    None if self.disk_full.get() => {}
+                    None if self.health.disk_full.get() => {}
                     None => return Ok(false),
                 }
-                self.disk_full.set(false);
-                self.room.notify_all();
+                self.health.disk_full.set(false);
+                self.memory.room.notify_all();
             }
             Need::All => {
                 // Taken before: what comes meanwhile lies in this generation or later.
-                let anchor = self.ring.borrow().live.back().map(|it| (it.number, it.first));
+                let anchor = self.journal.ring.borrow().live.back().map(|it| (it.number, it.first));
                 self.flush_dirty(None, Depth::Everything).await?;
                 if let Some((number, first)) = anchor {
                     self.checkpoint(first).await?;
-                    self.ring.borrow_mut().release(number);
+                    self.journal.ring.borrow_mut().release(number);
                 }
-                self.release_all.set(false);
-                self.released.notify_all();
+                self.memory.release_all.set(false);
+                self.memory.released.notify_all();
             }
         }
         self.evict(usize::MAX);
@@ -147,16 +147,16 @@ impl Inner {
     /// fills memory is on its way already: the writer has it, and part of it goes to the segments itself.
     fn fullest(&self, depth: Depth) -> Vec<Log> {
         let by_id = self.by_id.borrow();
-        let dirty = self.dirty.borrow();
+        let dirty = self.memory.dirty.borrow();
         let mut owing: Vec<(u32, &Log)> = dirty
             .iter()
             .filter_map(|(_, id)| by_id.get(id))
             .map(|log| (log.writable(matches!(depth, Depth::Everything)), log))
             .filter(|(bytes, _)| *bytes > 0)
             .collect();
-        let unflushed = self.unflushed.get();
+        let unflushed = self.memory.unflushed.get();
         let all: u64 = owing.iter().map(|(bytes, _)| u64::from(*bytes)).sum();
-        if all < unflushed / 2 && !self.disk_full.get() {
+        if all < unflushed / 2 && !self.health.disk_full.get() {
             return Vec::new();
         }
         let excess = unflushed.saturating_sub(self.flush_from());
@@ -173,14 +173,14 @@ impl Inner {
 
     /// Has everything flushed and a checkpoint taken.
     pub(crate) async fn flush_all(&self) -> Result<(), Fenced> {
-        self.release_all.set(true);
-        self.wake_flusher.notify_one();
+        self.memory.release_all.set(true);
+        self.memory.wake_flusher.notify_one();
         loop {
-            let released = self.released.notified();
+            let released = self.memory.released.notified();
             if self.ends() {
                 return Err(Fenced);
             }
-            if !self.release_all.get() {
+            if !self.memory.release_all.get() {
                 return Ok(());
             }
             released.await;
@@ -190,14 +190,14 @@ impl Inner {
     /// Flushes the logs whose oldest byte is in a generation below `cut`, or all dirty ones.
     async fn flush_dirty(self: &Rc<Self>, cut: Option<u64>, depth: Depth) -> io::Result<()> {
         let end = (cut.unwrap_or(u64::MAX), 0);
-        let ids: Vec<u32> = self.dirty.borrow().range(..end).map(|(_, id)| *id).collect();
+        let ids: Vec<u32> = self.memory.dirty.borrow().range(..end).map(|(_, id)| *id).collect();
         let mut logs: Vec<Log> = {
             let by_id = self.by_id.borrow();
             ids.iter().filter_map(|id| by_id.get(id).cloned()).collect()
         };
         if let Depth::Below(cut) = depth {
             // More than a share of what is released must not come back at once.
-            let mut room = self.ring.borrow().bytes_below(cut) / REPEATED_SHARE;
+            let mut room = self.journal.ring.borrow().bytes_below(cut) / REPEATED_SHARE;
             logs.retain(|log| !self.repeat(log, cut, &mut room));
         }
         self.flush_in_rounds(logs, depth).await
@@ -243,9 +243,9 @@ impl Inner {
         add(&self.counters.repeated_bytes, bytes.len() as u64);
         let pending = PendingRun { log: log.clone(), run, from, to: from + bytes.len() as u32 };
         let group_bytes = self.config.tuning.group_bytes;
-        let sequence = self.gathers.borrow_mut().add_repeated(group_bytes, pending, entry);
+        let sequence = self.journal.gathers.borrow_mut().add_repeated(group_bytes, pending, entry);
         log.said(sequence);
-        self.wake_writer.notify_one();
+        self.journal.wake_writer.notify_one();
         true
     }
 
@@ -254,7 +254,7 @@ impl Inner {
         let risen = log.landed(base, range);
         self.sub_unflushed(risen);
         self.update_dirty(log);
-        self.landed.notify_all();
+        self.memory.landed.notify_all();
     }
 
     /// Syncs a file; after an error nothing is ever synced again.
@@ -286,7 +286,7 @@ impl Inner {
         if before == oldest {
             return;
         }
-        let mut dirty = self.dirty.borrow_mut();
+        let mut dirty = self.memory.dirty.borrow_mut();
         if let Some(before) = before {
             dirty.remove(&(before, log.id()));
         }
@@ -308,19 +308,19 @@ impl Inner {
 
     /// The same until so many bytes are left.
     pub(crate) fn evict_down_to(&self, cache_bytes: u64, tries_max: usize) {
-        let mut tries = self.cache_order.borrow().len().min(tries_max);
-        while self.cached.get() > cache_bytes && tries > 0 {
+        let mut tries = self.memory.cache_order.borrow().len().min(tries_max);
+        while self.memory.cached.get() > cache_bytes && tries > 0 {
             tries -= 1;
-            let Some(item) = self.cache_order.borrow_mut().pop_front() else { return };
+            let Some(item) = self.memory.cache_order.borrow_mut().pop_front() else { return };
             let (id, base, start) = item;
             let log = self.by_id.borrow().get(&id).cloned();
             let Some(log) = log else { continue };
             match log.with_part(base, |part| part.evict(start)) {
                 Some(Some(bytes)) => {
-                    self.cached.set(self.cached.get().saturating_sub(bytes as u64));
+                    self.memory.cached.set(self.memory.cached.get().saturating_sub(bytes as u64));
                     log.drop_finished_parts(self);
                 }
-                Some(None) => self.cache_order.borrow_mut().push_back(item),
+                Some(None) => self.memory.cache_order.borrow_mut().push_back(item),
                 None => {}
             }
         }

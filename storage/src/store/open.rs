@@ -29,7 +29,7 @@ use crate::store::ring::{Generation, Ring};
 use crate::store::scan::scan_ring;
 use crate::store::schedule::Schedule;
 use crate::store::stats::Counters;
-use crate::store::{Inner, Store, flush, init, writer};
+use crate::store::{Durability, Health, Inner, JournalState, Memory, Store, flush, init, writer};
 
 /// What replay leaves in memory stays there if it is less than one in so many bytes of the cache.
 const REPLAYED_SHARE: u64 = 16;
@@ -76,7 +76,7 @@ pub(crate) async fn open(
     inner.resume_deletions();
     // Nobody needs as much again as the ring took.
     world.release_memory();
-    if inner.cached.get() > inner.config.cache_bytes / REPLAYED_SHARE {
+    if inner.memory.cached.get() > inner.config.cache_bytes / REPLAYED_SHARE {
         world.spawn(TaskClass::Background, inner.clone().let_go_of_replayed());
     }
     report.took_ms = world.now().since(started).as_millis() as u64;
@@ -121,7 +121,7 @@ pub(crate) async fn recover(
     let damaged = !chain.gaps.is_empty() || found.damaged || is_wiped;
     place_ring(&inner, &chain, &scan, damaged);
     for &slot in &found.unsynced {
-        let file = inner.ring.borrow().files.get(slot as usize).cloned().flatten();
+        let file = inner.journal.ring.borrow().files.get(slot as usize).cloned().flatten();
         if let Some(file) = file {
             file.sync().await.map_err(io_error("sync", &inner.paths.ring(slot)))?;
         }
@@ -130,12 +130,12 @@ pub(crate) async fn recover(
     settled.map_err(io_error("write to", &inner.paths.shard))?;
     report.incarnation = chain.incarnation + 1;
     report.logs = inner.logs.borrow().len() as u64;
-    inner.rules.set(report.rules);
+    inner.health.rules.set(report.rules);
     Ok(Recovered { inner, chain, found, damaged })
 }
 
 fn fence_error(inner: &Inner) -> OpenError {
-    match inner.fence.borrow().clone() {
+    match inner.health.fence.borrow().clone() {
         Some(reason) => OpenError::Fenced(reason),
         None => OpenError::Journal("the store ended while it was opened"),
     }
@@ -285,7 +285,7 @@ async fn open_ring(
 
 /// Whether a ring file lost all that it held. Which groups that were, if any, nobody can tell.
 fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bool {
-    let superblock = inner.superblock.borrow();
+    let superblock = inner.journal.superblock.borrow();
     let wiped = match superblock.ring_state {
         RingState::Unknown => return false,
         RingState::Marked => scan.blank.iter().any(|slot| *slot < superblock.ring_files),
@@ -306,17 +306,17 @@ fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bo
 /// files that growth made and did not come to count. Before anything is written to the ring.
 async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result<()> {
     let (counted, state) = {
-        let superblock = inner.superblock.borrow();
+        let superblock = inner.journal.superblock.borrow();
         (superblock.ring_files as usize, superblock.ring_state)
     };
-    let files = inner.ring.borrow().files.clone();
+    let files = inner.journal.ring.borrow().files.clone();
     let wanted = if is_wiped { RingState::Wiped } else { RingState::Marked };
     if files.iter().any(Option::is_none)
         || files.len() == counted && state == wanted && blank.is_empty()
     {
         return Ok(());
     }
-    let turn = inner.superblock_turn.acquire(1).await;
+    let turn = inner.journal.superblock_turn.acquire(1).await;
     if is_wiped && state != wanted {
         // The marks will hide it from the next start, should this one be cut short.
         inner.rewrite_superblock(&turn, |next| next.ring_state = wanted).await?;
@@ -362,49 +362,57 @@ fn make_inner(
         disk: world.disk(),
         world,
         paths,
+        journal: JournalState {
+            gathers: RefCell::new(Gathers::default()),
+            flight: RefCell::default(),
+            ring: RefCell::new(ring),
+            pace: Pace::new(started),
+            superblock: RefCell::new(superblock),
+            superblock_turn: Semaphore::new(1),
+            incarnation: Cell::new(superblock.incarnation),
+            reserved_below: Cell::new(0),
+            growing: Cell::new(false),
+            marker_due: Cell::new(false),
+            last_group_said_something: Cell::new(false),
+            wake_writer: Notify::new(),
+        },
+        durability: Durability {
+            durable_sequence: Cell::new(0),
+            durable_position: Cell::new(0),
+            group_took: Cell::default(),
+            waiting: RefCell::default(),
+        },
+        memory: Memory {
+            unflushed: Cell::new(0),
+            cached: Cell::new(0),
+            cache_order: RefCell::default(),
+            dirty: RefCell::default(),
+            reads: ReadCache::default(),
+            release_all: Cell::new(false),
+            wake_flusher: Notify::new(),
+            room: Notify::new(),
+            landed: Notify::new(),
+            released: Notify::new(),
+        },
+        health: Health {
+            fence: RefCell::default(),
+            fencing: Notify::new(),
+            disk_full: Cell::new(false),
+            closing: Cell::new(false),
+            stopped: Cell::new(false),
+            rules: Cell::new([0; Rule::ALL.len()]),
+        },
         logs: RefCell::default(),
         by_id: RefCell::default(),
         going: RefCell::default(),
         next_log: Cell::new(1),
-        gathers: RefCell::new(Gathers::default()),
-        flight: RefCell::default(),
-        ring: RefCell::new(ring),
-        pace: Pace::new(started),
         catch_up: CatchUp::new(),
-        superblock: RefCell::new(superblock),
-        superblock_turn: Semaphore::new(1),
-        incarnation: Cell::new(superblock.incarnation),
-        durable_sequence: Cell::new(0),
-        durable_position: Cell::new(0),
-        group_took: Cell::default(),
-        waiting: RefCell::default(),
-        reserved_below: Cell::new(0),
-        fence: RefCell::default(),
-        unflushed: Cell::new(0),
-        cached: Cell::new(0),
-        cache_order: RefCell::default(),
-        dirty: RefCell::default(),
         files: OpenFiles::new(config.open_files_max),
         topic_dirs: RefCell::default(),
-        reads: ReadCache::default(),
-        disk_full: Cell::new(false),
-        release_all: Cell::new(false),
         producers: Cell::new(0),
         producer_silence_max_ms: Cell::new(config.producer_expiration_ms),
         compaction: crate::compact::Progress::new(config.compaction_bytes),
         retention: Schedule::new(started),
-        closing: Cell::new(false),
-        stopped: Cell::new(false),
-        growing: Cell::new(false),
-        marker_due: Cell::new(false),
-        last_group_said_something: Cell::new(false),
-        wake_writer: Notify::new(),
-        wake_flusher: Notify::new(),
-        room: Notify::new(),
-        fencing: Notify::new(),
-        landed: Notify::new(),
-        released: Notify::new(),
-        rules: Cell::new([0; Rule::ALL.len()]),
         counters: Counters::default(),
         config,
     })
@@ -440,7 +448,7 @@ fn note_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
 
 /// Tells the ring which files hold what, and where to go on.
 fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
-    let ring = &mut *inner.ring.borrow_mut();
+    let ring = &mut *inner.journal.ring.borrow_mut();
     for found in &chain.groups {
         let number = found.header.position / ring.file_bytes;
         if ring.live.back().is_none_or(|last| last.number < number) {
@@ -468,26 +476,26 @@ fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
 
 /// Starts the tasks, and says in the journal that a new incarnation has begun.
 async fn begin(inner: &Rc<Inner>, chain: &Chain, report: &RecoveryReport) -> Result<(), OpenError> {
-    let next = inner.ring.borrow().next;
-    inner.incarnation.set(chain.incarnation + 1);
-    inner.durable_sequence.set(next.sequence - 1);
-    inner.durable_position.set(next.position.max(chain.durable).min(next.position));
-    inner.gathers.borrow_mut().next_sequence = next.sequence;
+    let next = inner.journal.ring.borrow().next;
+    inner.journal.incarnation.set(chain.incarnation + 1);
+    inner.durability.durable_sequence.set(next.sequence - 1);
+    inner.durability.durable_position.set(next.position.max(chain.durable).min(next.position));
+    inner.journal.gathers.borrow_mut().next_sequence = next.sequence;
     inner.world.spawn(TaskClass::Serve, writer::run(inner.clone()));
     inner.world.spawn(TaskClass::Serve, flush::run(inner.clone()));
     let mut entry = Vec::new();
     Entry::Opened {
-        incarnation: inner.incarnation.get(),
+        incarnation: inner.journal.incarnation.get(),
         rules: report.rule_bits(),
         end: chain.end.position,
         durable: chain.durable,
     }
     .encode(&mut entry);
     let group_bytes = inner.config.tuning.group_bytes;
-    let sequence = inner.gathers.borrow_mut().add_entry(group_bytes, entry);
+    let sequence = inner.journal.gathers.borrow_mut().add_entry(group_bytes, entry);
     // The opening is durable before anything else is even gathered with it.
-    inner.gathers.borrow_mut().cut();
-    inner.wake_writer.notify_one();
+    inner.journal.gathers.borrow_mut().cut();
+    inner.journal.wake_writer.notify_one();
     inner.durable(sequence).await.map_err(|_fenced| fence_error(inner))
 }
 

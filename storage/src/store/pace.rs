@@ -62,21 +62,23 @@ impl Pace {
 impl Inner {
     /// Sets the pace of a pass that releases the generations below `cut`.
     pub(crate) fn set_pace(&self, cut: u64) {
-        let ring = self.ring.borrow();
+        let ring = self.journal.ring.borrow();
         let newest = ring.live.back().map_or(0, |it| it.number);
         let files = ring.bytes_below(cut) / ring.file_bytes;
-        self.pace.begin(self.world.now(), newest, (files, ring.file_bytes));
+        self.journal.pace.begin(self.world.now(), newest, (files, ring.file_bytes));
     }
 
     /// How long to pause after each piece; `None` if there is no time for pieces.
     fn pause(&self) -> Option<Duration> {
-        let pause = self.pace.pause.get()?;
-        let newest = self.ring.borrow().live.back().map_or(0, |it| it.number);
-        let is_late = newest >= self.pace.newest.get() + self.pace.releases.get();
-        let is_full = self.unflushed.get() > self.config.unflushed_bytes / 8 * 7;
-        let waiting = [&self.landed, &self.released, &self.room].iter().any(|it| it.waiting() > 0);
-        if is_late || is_full || waiting || self.refuses() || self.release_all.get() {
-            self.pace.pause.set(None);
+        let pause = self.journal.pace.pause.get()?;
+        let newest = self.journal.ring.borrow().live.back().map_or(0, |it| it.number);
+        let is_late = newest >= self.journal.pace.newest.get() + self.journal.pace.releases.get();
+        let is_full = self.memory.unflushed.get() > self.config.unflushed_bytes / 8 * 7;
+        let waiting = [&self.memory.landed, &self.memory.released, &self.memory.room]
+            .iter()
+            .any(|it| it.waiting() > 0);
+        if is_late || is_full || waiting || self.refuses() || self.memory.release_all.get() {
+            self.journal.pace.pause.set(None);
             return None;
         }
         Some(pause)
@@ -97,7 +99,7 @@ impl Inner {
                 return unless_short(file.write_chunk(chunk, at..range.end, place).await);
             }
             let end = range.end.min(at + PIECE_BYTES);
-            let turn = self.pace.turn.acquire(1).await;
+            let turn = self.journal.pace.turn.acquire(1).await;
             if self.pause().is_none() {
                 // There is no time any more, for nobody who waited.
                 continue;

@@ -55,7 +55,7 @@ impl Inner {
         upto: u32,
     ) -> io::Result<Option<Opened>> {
         loop {
-            let landed = self.landed.notified();
+            let landed = self.memory.landed.notified();
             let state = log.with_part(base, |part| {
                 if part.allocated >= u64::from(upto) {
                     return None;
@@ -90,7 +90,7 @@ impl Inner {
         if opened.is_some_and(|opened| !opened.names.is_empty()) {
             self.topic_dirs.borrow_mut().insert(log.partition().topic.get());
         }
-        self.landed.notify_all();
+        self.memory.landed.notify_all();
     }
 
     async fn open_reserved(&self, log: &Log, base: i64, upto: u32) -> io::Result<Opened> {
@@ -149,7 +149,7 @@ impl Inner {
     /// Prepares a segment for the direct way, in the background.
     pub(crate) fn prepare_soon(self: &Rc<Self>, log: &Log, base: i64, upto: u32) {
         let busy = log.with_part(base, |part| part.preparing || part.sealed) != Some(false);
-        if busy || self.disk_full.get() {
+        if busy || self.health.disk_full.get() {
             return;
         }
         let (inner, log) = (self.clone(), log.clone());
@@ -157,8 +157,8 @@ impl Inner {
             let upto = upto.saturating_add(inner.config.tuning.direct_bytes);
             match inner.prepare_segment(&log, base, upto).await {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    inner.disk_full.set(true);
-                    inner.wake_flusher.notify_one();
+                    inner.health.disk_full.set(true);
+                    inner.memory.wake_flusher.notify_one();
                 }
                 Err(error) if !inner.ends() && !log.is_going() => {
                     inner.fence("prepare a segment", error);

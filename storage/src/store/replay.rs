@@ -153,7 +153,7 @@ impl Replay {
         let payload_bytes = found.header.payload_bytes as usize;
         if self.loaded.as_ref().is_none_or(|(slot, _)| *slot != found.slot) {
             let (file, file_bytes) = {
-                let ring = self.inner.ring.borrow();
+                let ring = self.inner.journal.ring.borrow();
                 (ring.files.get(found.slot as usize).cloned().flatten(), ring.file_bytes)
             };
             let file = file.ok_or(OpenError::Journal("a ring file is gone"))?;
@@ -251,7 +251,7 @@ impl Replay {
         let front = found.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
         let at = At {
             sequence: found.header.sequence,
-            generation: found.header.position / self.inner.ring.borrow().file_bytes,
+            generation: found.header.position / self.inner.journal.ring.borrow().file_bytes,
             wall_ms: found.header.wall_ms,
         };
         let mut clean = false;
@@ -270,7 +270,7 @@ impl Replay {
             clean |= matches!(entry, Entry::CleanShutdown { .. });
             self.apply(&entry, at, report);
         }
-        self.inner.ring.borrow_mut().rows = rows;
+        self.inner.journal.ring.borrow_mut().rows = rows;
         Ok(clean)
     }
 }

@@ -136,7 +136,7 @@ async fn take_stock(
     let mut report = RecoveryReport::default();
     let recovered = recover(world, config, manifest, &mut report).await?;
     let Recovered { inner, found, .. } = recovered;
-    inner.ring.borrow_mut().files.clear();
+    inner.journal.ring.borrow_mut().files.clear();
     inner.finish_removals(found).await;
     report.took_ms = world.now().since(started).as_millis() as u64;
     if !report.lost.is_empty() || report.lost_groups.is_some() {

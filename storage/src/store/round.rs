@@ -158,7 +158,7 @@ impl Inner {
             }
             if old && last_block < part.append_at && last_block >= part.flushed {
                 let padding = part.pad();
-                self.unflushed.set(self.unflushed.get() + u64::from(padding));
+                self.memory.unflushed.set(self.memory.unflushed.get() + u64::from(padding));
                 return part.append_at;
             }
             last_block.min(part.carried(depth))
@@ -268,7 +268,7 @@ impl Inner {
     async fn await_older(&self, written: &Written) -> io::Result<()> {
         let Written { log, base, target, pages, .. } = written;
         loop {
-            let landed = self.landed.notified();
+            let landed = self.memory.landed.notified();
             let flushed = log.with_part(*base, |part| part.flushed >= *target);
             if flushed != Some(false) || log.is_going() {
                 break;

@@ -25,17 +25,17 @@ impl Inner {
         // Ids from here on are in the journal only.
         let next_log = self.next_log.get();
         let logs: Vec<Log> = self.by_id.borrow().values().cloned().collect();
-        let mut as_of = self.gathers.borrow_mut().cut();
+        let mut as_of = self.journal.gathers.borrow_mut().cut();
         for some in logs.chunks(RECORDS_PER_TURN) {
             // What these logs said so far is in the record; what they say next is not.
-            as_of = self.gathers.borrow_mut().cut();
+            as_of = self.journal.gathers.borrow_mut().cut();
             for log in some {
                 log.with_state(|state| writer.add(state, as_of));
             }
             self.world.turn_if_needed().await;
         }
         let (number, journal) = {
-            let superblock = self.superblock.borrow();
+            let superblock = self.journal.superblock.borrow();
             (superblock.checkpoint + 1, superblock.journal)
         };
         let file = writer.finish(&journal, number, next_log);
@@ -53,15 +53,15 @@ impl Inner {
         }
         self.disk.replace(self.paths.checkpoint(number, 'a'), file.clone()).await?;
         self.disk.replace(self.paths.checkpoint(number, 'b'), file).await?;
-        self.reserved_below.set(as_of);
-        self.wake_writer.notify_one();
-        self.released.notify_all();
+        self.journal.reserved_below.set(as_of);
+        self.journal.wake_writer.notify_one();
+        self.memory.released.notify_all();
         let durable = self.durable(as_of - 1).await;
-        self.reserved_below.set(0);
+        self.journal.reserved_below.set(0);
         if durable.is_err() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let turn = self.superblock_turn.acquire(1).await;
+        let turn = self.journal.superblock_turn.acquire(1).await;
         self.rewrite_superblock(&turn, |next| {
             next.checkpoint = number;
             next.replay = anchor;
@@ -79,17 +79,20 @@ impl Inner {
         _turn: &Permit,
         change: impl FnOnce(&mut Superblock),
     ) -> io::Result<()> {
-        let mut next = *self.superblock.borrow();
+        let mut next = *self.journal.superblock.borrow();
         next.sequence += 1;
         next.parent_crc = next.crc;
-        next.durable = next.durable.max(self.durable_position.get());
-        next.incarnation = self.incarnation.get();
+        next.durable = next.durable.max(self.durability.durable_position.get());
+        next.incarnation = self.journal.incarnation.get();
         change(&mut next);
         debug_assert!(next.replay.position <= next.durable, "what is replayed was never durable");
-        debug_assert!(next.checkpoint >= self.superblock.borrow().checkpoint, "an old checkpoint");
+        debug_assert!(
+            next.checkpoint >= self.journal.superblock.borrow().checkpoint,
+            "an old checkpoint"
+        );
         write_superblock(&self.world, &self.paths, &mut next).await?;
         add(&self.counters.checkpoint_bytes, (SUPERBLOCK_COPIES * PAGE_BYTES) as u64);
-        *self.superblock.borrow_mut() = next;
+        *self.journal.superblock.borrow_mut() = next;
         Ok(())
     }
 }

@@ -79,26 +79,26 @@ pub(crate) async fn run(inner: Rc<Inner>) {
     let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
     let mut due = Nanos::ZERO;
     loop {
-        let woken = inner.wake_writer.notified();
+        let woken = inner.journal.wake_writer.notified();
         if inner.ends() {
             return;
         }
-        let busy = inner.flight.borrow().len() >= inner.config.tuning.groups_in_flight;
-        if busy || inner.gathers.borrow().front().is_none() {
+        let busy = inner.journal.flight.borrow().len() >= inner.config.tuning.groups_in_flight;
+        if busy || inner.journal.gathers.borrow().front().is_none() {
             woken.await;
             continue;
         }
         if !group_interval.is_zero() {
             let now = inner.world.now();
             let may_grow = |it: &Gather| !it.closed && it.bytes < group_bytes / SMALL_PART;
-            if now < due && inner.gathers.borrow().front().is_some_and(may_grow) {
+            if now < due && inner.journal.gathers.borrow().front().is_some_and(may_grow) {
                 let _either_way = inner.world.timeout(due.since(now), woken).await;
                 continue;
             }
             due = now + group_interval;
         }
         prepare_large(&inner).await;
-        let Some(gather) = inner.gathers.borrow_mut().take() else { continue };
+        let Some(gather) = inner.journal.gathers.borrow_mut().take() else { continue };
         let sequence = gather.sequence;
         let mut built = build(&inner, gather);
         built.start_directs(&inner);
@@ -112,9 +112,9 @@ pub(crate) async fn run(inner: Rc<Inner>) {
 async fn prepare_large(inner: &Rc<Inner>) {
     loop {
         let large: Vec<_> = {
-            let gathers = inner.gathers.borrow();
+            let gathers = inner.journal.gathers.borrow();
             let Some(gather) = gathers.front() else { return };
-            if (gather.bytes as u64) <= inner.ring.borrow().file_bytes / 2 {
+            if (gather.bytes as u64) <= inner.journal.ring.borrow().file_bytes / 2 {
                 return;
             }
             let runs = gather.items.iter().filter_map(|item| match item {
@@ -153,7 +153,7 @@ impl PendingRun {
 
 /// Makes the group: its entries into one chunk, and the direct writes beside it.
 fn build(inner: &Rc<Inner>, gather: Gather) -> Built {
-    let rows_before = std::mem::take(&mut inner.ring.borrow_mut().rows);
+    let rows_before = std::mem::take(&mut inner.journal.ring.borrow_mut().rows);
     let mut front = Vec::with_capacity(rows_before.len() * 24);
     for row in &rows_before {
         row.encode(&mut front);
@@ -281,20 +281,20 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(Direct, Vec
 async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, Rc<File>)> {
     let mut stalled = false;
     loop {
-        let released = inner.released.notified();
+        let released = inner.memory.released.notified();
         if inner.ends() {
             return None;
         }
-        let reserve = sequence < inner.reserved_below.get();
-        let spot = inner.ring.borrow_mut().place(blocks, reserve);
+        let reserve = sequence < inner.journal.reserved_below.get();
+        let spot = inner.journal.ring.borrow_mut().place(blocks, reserve);
         if let Some(spot) = spot {
             let (file, release, grow) = {
-                let ring = inner.ring.borrow();
+                let ring = inner.journal.ring.borrow();
                 let grow = ring.wants_growth(inner.busy_logs());
                 (ring.files[spot.slot as usize].clone(), ring.wants_release(), grow)
             };
             if release {
-                inner.wake_flusher.notify_one();
+                inner.memory.wake_flusher.notify_one();
             }
             if grow {
                 inner.grow_soon();
@@ -305,7 +305,7 @@ async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, R
             stalled = true;
             add(&inner.counters.ring_stalls, 1);
         }
-        inner.wake_flusher.notify_one();
+        inner.memory.wake_flusher.notify_one();
         if reserve {
             // The checkpoint that would free a file waits for this very group.
             if let Err(error) = inner.grow().await {
@@ -321,16 +321,16 @@ async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, R
 /// Seals the group at its place and sends it off.
 fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, sequence: u64) {
     let mut header = {
-        let ring = inner.ring.borrow();
+        let ring = inner.journal.ring.borrow();
         debug_assert_eq!(ring.next.sequence, sequence);
         GroupHeader {
             position: spot.position,
             sequence,
-            incarnation: inner.incarnation.get(),
+            incarnation: inner.journal.incarnation.get(),
             slot: spot.slot,
             payload_bytes: built.payload_bytes as u32,
             prev_hash: ring.next.prev_hash,
-            durable_upto: inner.durable_position.get(),
+            durable_upto: inner.durability.durable_position.get(),
             previous_count: built.previous_count,
             entry_count: built.entry_count,
             wall_ms: inner.world.wall_ms(),
@@ -338,14 +338,14 @@ fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, seque
         }
     };
     let group = built.chunk.unique().expect("nobody else has seen the group yet");
-    let hash = header.seal(&inner.superblock.borrow().journal, group);
-    inner.ring.borrow_mut().advance(header.end(), hash, built.rows);
+    let hash = header.seal(&inner.journal.superblock.borrow().journal, group);
+    inner.journal.ring.borrow_mut().advance(header.end(), hash, built.rows);
     for (log, segment, from, to) in &built.marks {
         inner.mark(log, *segment, spot.generation, *from, *to);
     }
     inner.flush_if_full();
-    inner.last_group_said_something.set(built.entry_count > 0);
-    inner.flight.borrow_mut().push_back(Flying {
+    inner.journal.last_group_said_something.set(built.entry_count > 0);
+    inner.journal.flight.borrow_mut().push_back(Flying {
         sequence,
         since: inner.world.now(),
         end: header.end(),
@@ -354,10 +354,10 @@ fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, seque
         runs: built.runs,
     });
     let group_bytes = built.chunk.len() as u64;
-    assert!(group_bytes <= inner.ring.borrow().file_bytes, "a group fits a ring file");
+    assert!(group_bytes <= inner.journal.ring.borrow().file_bytes, "a group fits a ring file");
     add(&inner.counters.groups, 1);
     add(&inner.counters.journal_bytes, group_bytes);
-    let at = spot.position % inner.ring.borrow().file_bytes;
+    let at = spot.position % inner.journal.ring.borrow().file_bytes;
     if mutation::on(1) {
         inner.group_done(sequence);
     }

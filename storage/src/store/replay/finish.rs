@@ -56,7 +56,7 @@ impl Replay {
             }
             parts.iter().map(|part| (part.base, part.append_at)).collect()
         });
-        self.inner.unflushed.set(self.inner.unflushed.get() + unflushed);
+        self.inner.memory.unflushed.set(self.inner.memory.unflushed.get() + unflushed);
         // Bytes that neither a segment nor the journal has.
         let missing: Vec<(i64, i64)> = log.with_state(|state| {
             let owed = state.segments.iter().filter(|it| it.flushed < it.length);

@@ -173,8 +173,8 @@ fn a_ring_of_an_older_release_may_begin_with_zeros() {
         let (store, report) = open(&world).await;
         assert_eq!(report.lost_groups, None, "{report:?}");
         assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (3, vec![]));
-        assert_eq!(store.0.superblock.borrow().ring_state, RingState::Marked);
-        let file = store.0.ring.borrow().files[3].clone().unwrap();
+        assert_eq!(store.0.journal.superblock.borrow().ring_state, RingState::Marked);
+        let file = store.0.journal.ring.borrow().files[3].clone().unwrap();
         assert!(file.read_at(0, 8).await.unwrap().starts_with(b"CORELOGR"));
     });
 }
@@ -184,16 +184,16 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
     let before = async |world: World| {
         let (store, _) = open(&world).await;
         let log = create(&store, 0).await;
-        store.0.ring.borrow_mut().slots_wanted = 8;
+        store.0.journal.ring.borrow_mut().slots_wanted = 8;
         // Two at a time, as the writer and the background may.
         let (one, other) = futures_lite::future::zip(store.0.grow(), store.0.grow()).await;
         assert!(one.is_ok() && other.is_ok());
-        assert_eq!(store.0.superblock.borrow().ring_files, 6);
+        assert_eq!(store.0.journal.superblock.borrow().ring_files, 6);
         append(&store, &log, 100).await;
     };
     let after = async |world: World| {
         let (store, _) = open(&world).await;
-        assert_eq!(store.0.ring.borrow().slots(), 6);
+        assert_eq!(store.0.journal.ring.borrow().slots(), 6);
         let log = store.log(partition(0)).unwrap();
         assert_eq!(read_all(&log).await, (1, vec![]));
     };
@@ -212,8 +212,8 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
     };
     scene(before, uncounted, async |world: World| {
         let (store, _) = open(&world).await;
-        assert_eq!(store.0.ring.borrow().slots(), 7);
-        assert_eq!(store.0.superblock.borrow().ring_files, 7);
+        assert_eq!(store.0.journal.ring.borrow().slots(), 7);
+        assert_eq!(store.0.journal.superblock.borrow().ring_files, 7);
         let log = store.log(partition(0)).unwrap();
         append(&store, &log, 100).await;
         assert_eq!(read_all(&log).await, (2, vec![]));
