@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use protocol::crc::crc32c;
+use protocol::mutation::{self, Bug};
 use runtime::{File, OpenOptions, World};
 
 /// What is written of one copy.
@@ -95,7 +96,7 @@ impl BallotFile {
     /// Writes the ballot twice. It may be told to others once this has returned, and only then.
     pub(crate) async fn write(&mut self, ballot: &Ballot) -> io::Result<()> {
         self.sequence += 1;
-        if protocol::mutation::on(20) {
+        if mutation::on(Bug::VoteNotPersisted) {
             return Ok(());
         }
         let chunk = self.world.chunk(BLOCK_BYTES);

@@ -1,20 +1,83 @@
-//! Seeded bugs, to prove that the tests would see them. Compiled in by the feature `mutation` only and chosen by the
-//! environment variable `CORELOG_MUTATION`, for example `m4` (`docs/testing.md`).
+//! Seeded bugs, which prove that the tests would detect them (`docs/testing.md`).
+//!
+//! They are compiled in only with the feature `mutation`. The environment variable
+//! `CORELOG_MUTATION` enables one by the name of its [`Bug`] variant, such as `EpochNotBumped`.
 
-/// Whether seeded bug `number` is switched on.
+/// Defines [`Bug`] and the table of its names.
+macro_rules! bugs {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A seeded bug.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Bug {
+            $($(#[$doc])* $name,)*
+        }
+
+        #[cfg(feature = "mutation")]
+        const NAMES: &[(&str, Bug)] = &[$((stringify!($name), Bug::$name),)*];
+    };
+}
+
+// `ci/mutations` reads the names from this list.
+bugs! {
+    /// A journal write is acknowledged before it completes.
+    AckBeforeWrite,
+    /// Journal files are opened without `O_DSYNC`.
+    JournalNotSynced,
+    /// A failed sync is retried, and a successful retry is trusted.
+    FailedSyncRetried,
+    /// A follower truncates its log to its own high watermark (KIP-101).
+    TruncateToHighWatermark,
+    /// A leader does not check its followers' leader epochs (KIP-279, KIP-320).
+    LeaderEpochNotChecked,
+    /// The high watermark ignores replicas that are about to join the ISR (KIP-497).
+    PendingIsrIgnored,
+    /// A replica joins the ISR with a broker epoch from before its restart (KIP-903).
+    StaleBrokerJoinsIsr,
+    /// The last in-sync replica stays eligible although it lost its data (KIP-966).
+    LastReplicaTrusted,
+    /// Recovery does not rebuild the producer state.
+    ProducerStateNotRebuilt,
+    /// The producer epoch is not bumped when a transaction ends (KAFKA-17754).
+    EpochNotBumped,
+    /// Recovery trusts a clean-shutdown entry although journal groups follow it.
+    StaleCleanShutdownTrusted,
+    /// A group header with a checksum of zero is taken for the end of the journal.
+    ZeroChecksumEndsJournal,
+    /// Corruption in the middle of the journal is truncated like a torn tail.
+    CorruptionTruncated,
+    /// Stray log directories are deleted instead of being set aside.
+    StrayFilesDeleted,
+    /// A directory is not synced after a file is created in it.
+    DirectoryNotSynced,
+    /// A short write counts as complete.
+    ShortWriteAccepted,
+    /// A group coordinator serves requests while it is still loading its partition.
+    ServeWhileLoading,
+    /// A group coordinator serves requests after a pause without confirming its leadership.
+    StaleLeaderServes,
+    /// Recovery accepts old groups in a recycled ring file as new ones.
+    RecycledGroupsAccepted,
+    /// A Raft node loses its vote when it restarts.
+    VoteNotPersisted,
+    /// Every produced batch is copied once more. Only `ci/instructions` detects this.
+    ExtraRecordCopy,
+}
+
+/// Whether `bug` is enabled.
 #[cfg(feature = "mutation")]
-pub fn on(number: u32) -> bool {
+pub fn on(bug: Bug) -> bool {
     use std::sync::OnceLock;
-    static CHOSEN: OnceLock<Option<u32>> = OnceLock::new();
+    static CHOSEN: OnceLock<Option<Bug>> = OnceLock::new();
     let chosen = CHOSEN.get_or_init(|| {
         let name = std::env::var("CORELOG_MUTATION").ok()?;
-        name.trim_start_matches(['m', 'M']).parse().ok()
+        NAMES.iter().find(|(known, _)| *known == name).map(|(_, bug)| *bug)
     });
-    *chosen == Some(number)
+    *chosen == Some(bug)
 }
 
 /// Seeded bugs are not compiled in.
 #[cfg(not(feature = "mutation"))]
-pub const fn on(_number: u32) -> bool {
+#[inline]
+pub const fn on(_bug: Bug) -> bool {
     false
 }

@@ -20,7 +20,6 @@ mod journal;
 pub mod limits;
 mod log;
 mod manifest;
-mod mutation;
 mod segment;
 mod store;
 

@@ -33,7 +33,7 @@ const MOMENT_MS: u64 = 800;
 const DISK_MIB: u64 = 2_048;
 
 /// The seeded bug that leaves out the synchronous write.
-const WITHOUT_SYNC: &str = "m2";
+const WITHOUT_SYNC: &str = "JournalNotSynced";
 
 #[derive(Debug, Parser)]
 #[command(name = "cuts", about = "Power cuts under load: nothing acknowledged may be lost")]

@@ -23,7 +23,8 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::{ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
+use protocol::mutation::{self, Bug};
+use protocol::{ErrorCode, Offset, PartitionIndex, TopicPartition};
 use runtime::{Nanos, ShardId, TaskClass};
 
 use crate::partitions::partition::Partition;
@@ -199,7 +200,7 @@ impl<M: Machine> Home<M> {
     /// What clients are told; they try again.
     pub(crate) fn check_serving(&self) -> Result<(), ErrorCode> {
         match self.phase.get() {
-            Phase::Loading if mutation::on(17) => Ok(()),
+            Phase::Loading if mutation::on(Bug::ServeWhileLoading) => Ok(()),
             Phase::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
             Phase::Serving => Ok(()),
             Phase::Closed => Err(ErrorCode::NotCoordinator),
@@ -212,7 +213,7 @@ impl<M: Machine> Home<M> {
     /// # Errors
     /// What clients are told; they ask who is in charge.
     fn check_standing(&self, shard: &Shard) -> Result<(), ErrorCode> {
-        if self.partition.is_in_doubt(shard) && !mutation::on(18) {
+        if self.partition.is_in_doubt(shard) && !mutation::on(Bug::StaleLeaderServes) {
             return Err(ErrorCode::NotCoordinator);
         }
         Ok(())

@@ -13,6 +13,7 @@ use protocol::batch::records::{Records, largest_record};
 use protocol::batch::{
     BatchError, BatchHeader, CheckedBatch, Compression, RawBatch, RecordError, RecordFault,
 };
+use protocol::mutation::{self, Bug};
 use protocol::native::PAYLOAD_BYTES_MAX;
 use protocol::{ErrorCode, LeaderEpoch, TopicPartition};
 use runtime::Nanos;
@@ -243,7 +244,7 @@ impl Partition {
             // No frame could carry it to the others.
             return Err(ErrorCode::MessageTooLarge.into());
         }
-        if protocol::mutation::on(21) {
+        if mutation::on(Bug::ExtraRecordCopy) {
             std::hint::black_box(records.to_vec());
         }
         let (batch, max_timestamp) = checked(records, Inspect::of(&config))?;

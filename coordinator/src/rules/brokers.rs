@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use metadata::config::broker_key;
 use metadata::control::{Lost, Registration};
 use metadata::record::{BrokerRecord, BrokerState, Record, Resource};
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, TopicPartition, formats};
 
 use super::seats::MIN_IN_SYNC;
@@ -37,7 +38,8 @@ impl Draft<'_> {
                 // What a copy from before lacks nobody has who holds a partition alone.
                 let outdated = is_older_copy && partition.replicas.len() > 1;
                 // Seeded bug 8 believes the last member whatever it lost.
-                let believed = protocol::mutation::on(8) && partition.in_sync == [broker];
+                let believed =
+                    mutation::on(Bug::LastReplicaTrusted) && partition.in_sync == [broker];
                 if (misses(&seat.id) || outdated) && !believed {
                     partition.in_sync.retain(|it| *it != broker);
                     partition.eligible.retain(|it| *it != broker);

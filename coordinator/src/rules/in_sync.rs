@@ -6,6 +6,7 @@
 use metadata::control::{AlterInSync, InSyncChange, InSyncState};
 use metadata::image::Partition;
 use metadata::record::BrokerState;
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode};
 
 use super::{Draft, Refusal};
@@ -76,7 +77,7 @@ impl Draft<'_> {
         for (member, epoch) in members {
             let registered = self.image.broker(*member);
             let current = registered.is_some_and(|it| *epoch == -1 || it.epoch == *epoch)
-                || protocol::mutation::on(7);
+                || mutation::on(Bug::StaleBrokerJoinsIsr);
             let state = self.state(*member);
             // A leader that wants to leave may take in the one that will follow it.
             let serves = state == BrokerState::Serving

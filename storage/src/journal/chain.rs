@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::mutation::{self, Bug};
+
 use crate::journal::scan::{Found, RingScan};
 use crate::journal::superblock::Anchor;
 
@@ -144,7 +146,7 @@ fn linked(
     let next_generation = end.position.next_multiple_of(file_bytes);
     let fits = |found: &&Found| {
         let header = &found.header;
-        if crate::mutation::on(19) {
+        if mutation::on(Bug::RecycledGroupsAccepted) {
             // A link of one byte and no look at incarnations: a recycled ring's old groups pass.
             return header.prev_hash as u8 == end.prev_hash as u8 || header.position < end.position;
         }
@@ -165,7 +167,7 @@ fn linked(
 /// An abandoned tail of the same incarnation may lie there too: its groups count only if that
 /// incarnation itself knew bytes beyond the gap to be durable.
 fn beyond_gap(by_sequence: &BTreeMap<u64, Vec<Found>>, end: &Anchor, newest: u32) -> Option<Found> {
-    if crate::mutation::on(13) {
+    if mutation::on(Bug::CorruptionTruncated) {
         return None;
     }
     let later = || {

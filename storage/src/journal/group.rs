@@ -4,6 +4,7 @@ use crate::bytes::{Decoder, Encode, Short};
 use crate::checksum::seed;
 use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, TABLE_ROW_BYTES};
 use protocol::crc::crc32c_append;
+use protocol::mutation::{self, Bug};
 
 pub(crate) const MAGIC: [u8; 4] = *b"CLG1";
 const VERSION: u16 = 1;
@@ -92,7 +93,7 @@ impl GroupHeader {
             let zero = header.iter().all(|&byte| byte == 0);
             return Err(if zero { NoGroup::Zero } else { NoGroup::Other });
         }
-        if crate::mutation::on(12) && header[8..12] == [0; 4] {
+        if mutation::on(Bug::ZeroChecksumEndsJournal) && header[8..12] == [0; 4] {
             // A checksum field of zero taken for the end of the log.
             return Err(NoGroup::Zero);
         }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::mutation::{self, Bug};
 use runtime::{Disk, OpenOptions, TaskClass};
 
 use crate::error::Fenced;
@@ -14,7 +15,6 @@ use crate::limits::RING_SLOTS_MAX;
 use crate::log::Log;
 use crate::log::retention::Reach;
 use crate::log::state::Lifecycle;
-use crate::mutation;
 use crate::segment::SegmentName;
 use crate::store::{Inner, Rule, init};
 
@@ -297,7 +297,7 @@ pub(crate) async fn move_into(disk: &Disk, from: &Path, into: &Path, name: &str)
         to = into.join(format!("{name}.{number}"));
         number += 1;
     }
-    if mutation::on(14) {
+    if mutation::on(Bug::StrayFilesDeleted) {
         return disk.remove_dir_all(from).await;
     }
     match disk.rename(from, &to).await {

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use protocol::mutation::{self, Bug};
 use runtime::File;
 
 use crate::error::Fenced;
 use crate::journal::entry::{BYTES_FIXED, Carriage, Run, put_bytes_front};
 use crate::limits::{BLOCK_BYTES, ENTRY_HEADER_BYTES};
 use crate::log::Log;
-use crate::mutation;
 use crate::store::Inner;
 use crate::store::gather::PendingRun;
 use crate::store::ring::Generation;
@@ -261,7 +261,7 @@ impl Inner {
     pub(crate) async fn sync(&self, file: &File) -> io::Result<()> {
         add(&self.counters.syncs, 1);
         let outcome = file.sync().await;
-        if mutation::on(3) && outcome.is_err() {
+        if mutation::on(Bug::FailedSyncRetried) && outcome.is_err() {
             return file.sync().await;
         }
         outcome
@@ -273,7 +273,9 @@ impl Inner {
             return Ok(());
         }
         add(&self.counters.syncs, (files.len() + dirs.len()) as u64);
-        if mutation::on(3) && self.disk.sync_all(files, dirs.clone()).await.is_err() {
+        if mutation::on(Bug::FailedSyncRetried)
+            && self.disk.sync_all(files, dirs.clone()).await.is_err()
+        {
             return self.disk.sync_all(files, dirs).await;
         }
         self.disk.sync_all(files, dirs).await

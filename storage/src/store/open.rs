@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
+use protocol::mutation::{self, Bug};
 use runtime::sync::{Notify, Semaphore};
 use runtime::{File, OpenOptions, TaskClass, World};
 
@@ -242,7 +243,7 @@ async fn open_ring(
     let mut files: Vec<Option<Rc<File>>> = Vec::new();
     for slot in slots.filter(|slot| *slot < RING_SLOTS_MAX) {
         let path = paths.ring(slot);
-        let synchronous = !crate::mutation::on(2);
+        let synchronous = !mutation::on(Bug::JournalNotSynced);
         let options = OpenOptions { create: false, write: true, synchronous };
         let file = disk.open(&path, options).await.map_err(io_error("open", &path))?;
         let length = file.len().await.map_err(io_error("look at", &path))?;

@@ -4,11 +4,11 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use protocol::mutation::{self, Bug};
 use runtime::{File, OpenOptions, TaskClass};
 
 use crate::limits::BLOCK_BYTES;
 use crate::log::Log;
-use crate::mutation;
 use crate::store::Inner;
 use crate::store::files::FileKey;
 
@@ -136,7 +136,7 @@ impl Inner {
             self.disk.create_dir_all(&dir).await?;
             log.dir_is_made();
         }
-        if mutation::on(15) {
+        if mutation::on(Bug::DirectoryNotSynced) {
             return Ok(Vec::new());
         }
         let mut names = vec![dir, self.paths.topic(topic)];

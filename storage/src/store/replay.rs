@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use protocol::crc::crc32c;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
+use protocol::mutation::{self, Bug};
 use runtime::{OpenOptions, ReadBlock};
 
 use self::holes::Holes;
@@ -25,7 +26,6 @@ use crate::journal::superblock::Anchor;
 use crate::limits::GROUP_HEADER_BYTES;
 use crate::log::Log;
 use crate::log::state::{Lifecycle, LogState, SegmentState};
-use crate::mutation;
 use crate::segment::SegmentName;
 use crate::store::Inner;
 use crate::store::open::AsOf;
@@ -123,7 +123,7 @@ impl Replay {
             }
             clean = self.apply_group(found, &payload, report)?;
             report.groups += 1;
-            if clean && mutation::on(11) && at + 1 < groups.len() {
+            if clean && mutation::on(Bug::StaleCleanShutdownTrusted) && at + 1 < groups.len() {
                 self.cut(at + 1, &groups[at + 1]);
                 break;
             }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::batch::{BatchHeader, HEADER_BYTES};
+use protocol::mutation::{self, Bug};
 use runtime::sync::{OneReceiver, oneshot};
 use runtime::{Chunk, File, Nanos, TaskClass};
 
@@ -20,7 +21,6 @@ use crate::limits::{BLOCK_BYTES, GROUP_HEADER_BYTES, round_down};
 use crate::log::Log;
 use crate::log::state::crc_from_header;
 use crate::log::tail::Piece;
-use crate::mutation;
 use crate::segment::walk::batch_bytes;
 use crate::store::Inner;
 use crate::store::durable::{Flying, FlyingRun};
@@ -358,7 +358,7 @@ fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, seque
     add(&inner.counters.groups, 1);
     add(&inner.counters.journal_bytes, group_bytes);
     let at = spot.position % inner.journal.ring.borrow().file_bytes;
-    if mutation::on(1) {
+    if mutation::on(Bug::AckBeforeWrite) {
         inner.group_done(sequence);
     }
     let inner = inner.clone();
@@ -391,7 +391,12 @@ async fn write(
 /// Seeded bug 16 takes a short write for a whole one.
 pub(crate) fn unless_short(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
-        Err(error) if mutation::on(16) && error.kind() == io::ErrorKind::StorageFull => Ok(()),
+        Err(error)
+            if mutation::on(Bug::ShortWriteAccepted)
+                && error.kind() == io::ErrorKind::StorageFull =>
+        {
+            Ok(())
+        }
         outcome => outcome,
     }
 }

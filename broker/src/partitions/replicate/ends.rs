@@ -1,5 +1,6 @@
 //! Where a log begins, ends, and changed its leader: all that replicas compare.
 
+use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, Offset};
 
 /// What copying needs to know of a log.
@@ -68,7 +69,7 @@ impl Standing {
         let Some(last_epoch) = position.last_epoch else {
             return if position.end <= log.end() { Self::Meets } else { Self::Outside };
         };
-        if protocol::mutation::on(5) && position.end <= log.end() {
+        if mutation::on(Bug::LeaderEpochNotChecked) && position.end <= log.end() {
             return Self::Meets;
         }
         match log.epoch_end(last_epoch) {

@@ -1,5 +1,6 @@
 //! A partition as a follower sees it: what to make of its leader's answers.
 
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
 use super::ends::{Ends, Position};
@@ -66,7 +67,7 @@ impl Follower {
         if asked.leader_epoch != self.epoch || asked.end != log.end() {
             return Next::Nothing;
         }
-        if protocol::mutation::on(4)
+        if mutation::on(Bug::TruncateToHighWatermark)
             && !std::mem::replace(&mut self.begun, true)
             && self.high_watermark < log.end()
         {

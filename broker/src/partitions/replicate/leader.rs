@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use runtime::Nanos;
 
@@ -134,10 +135,10 @@ impl Leader {
         position: &Position,
         log: &impl Ends,
     ) -> Result<Standing, ErrorCode> {
-        if position.leader_epoch < self.epoch && !protocol::mutation::on(5) {
+        if position.leader_epoch < self.epoch && !mutation::on(Bug::LeaderEpochNotChecked) {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
-        if position.leader_epoch > self.epoch && !protocol::mutation::on(5) {
+        if position.leader_epoch > self.epoch && !mutation::on(Bug::LeaderEpochNotChecked) {
             return Err(ErrorCode::UnknownLeaderEpoch);
         }
         if speaker.broker == self.me || !self.agreed.replicas.contains(&speaker.broker) {
@@ -171,7 +172,7 @@ impl Leader {
         if !self.has_enough() {
             return false;
         }
-        let asked = self.asked.iter().flatten().filter(|_| !protocol::mutation::on(6));
+        let asked = self.asked.iter().flatten().filter(|_| !mutation::on(Bug::PendingIsrIgnored));
         let others = self.agreed.in_sync.iter().chain(asked).filter(|member| **member != self.me);
         let mut lowest = durable;
         for member in others {

@@ -1,6 +1,7 @@
 //! How a transaction ends: its producer says so, or it has taken too long, or another producer begins.
 
-use protocol::{ErrorCode, mutation};
+use protocol::ErrorCode;
+use protocol::mutation::{self, Bug};
 use runtime::Nanos;
 
 use super::{Action, Asker, EPOCH_EACH, EPOCH_LAST, Facts, NeedsId, Producer, State, Transaction};
@@ -149,7 +150,7 @@ impl Transaction {
                 next.next = fresh.ok_or(NeedsId)?;
             }
             next.last_epoch = if version >= EPOCH_EACH { self.facts.epoch } else { -1 };
-            if !mutation::on(10) {
+            if !mutation::on(Bug::EpochNotBumped) {
                 next.epoch = self.facts.epoch.saturating_add(1);
             }
         }

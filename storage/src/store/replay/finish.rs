@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
+use protocol::mutation::{self, Bug};
 use runtime::TaskClass;
 
 use super::{Outcome, Replay};
 use crate::log::Log;
 use crate::log::state::SegmentState;
-use crate::mutation;
 use crate::segment::SegmentName;
 use crate::store::Inner;
 use crate::store::report::{RecoveryReport, Rule};
@@ -90,7 +90,7 @@ impl Replay {
                 report.hit(Rule::R11);
                 state.high_watermark = state.end;
             }
-            if mutation::on(9) {
+            if mutation::on(Bug::ProducerStateNotRebuilt) {
                 state.producers = crate::log::producers::Producers::default();
             }
         });
