@@ -249,7 +249,6 @@ impl Files {
             config.send_tls13_tickets = 0;
         }
         // The keys go to `record`, not out of the process.
-        config.enable_secret_extraction = true;
         Ok(Identity(Arc::new(config)))
     }
 }
@@ -285,7 +284,6 @@ impl Trust {
                 .with_client_auth_cert(certificates(chain)?, private_key(key)?)
                 .map_err(|error| error.to_string())?,
         };
-        config.enable_secret_extraction = true;
         // Nobody keeps tickets.
         config.resumption = Resumption::disabled();
         Ok(Self { config: Arc::new(config), name: None })
@@ -328,7 +326,6 @@ impl Members {
             .map_err(|error| error.to_string())?;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        config.enable_secret_extraction = true;
         let trust = Trust::new(authority, Some((chain, key)))?;
         Ok(Self {
             identity: Identity(Arc::new(config)),

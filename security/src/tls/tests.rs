@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 use std::net::SocketAddr;
 
+use bytes::BytesMut;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair,
@@ -89,8 +90,7 @@ fn with_version(setting: &Setting, version: &'static SupportedProtocolVersion) -
     roots.add(rustls::pki_types::pem::PemObject::from_pem_slice(&setting.ca).unwrap()).unwrap();
     let builder = ClientConfig::builder_with_provider(crate::provider());
     let builder = builder.with_protocol_versions(&[version]).unwrap();
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-    config.enable_secret_extraction = true;
+    let config = builder.with_root_certificates(roots).with_no_client_auth();
     Trust { config: Arc::new(config), name: None }
 }
 
@@ -168,27 +168,45 @@ fn megabytes_go_both_ways_in_every_version() {
     }
 }
 
+/// Moves the records that `from` has encrypted to `to`, and returns the plaintext.
+fn deliver(from: &mut Session, to: &mut Session) -> Result<Vec<u8>, rustls::Error> {
+    to.incoming.extend_from_slice(&mem::take(&mut from.buffers.outgoing));
+    let mut plaintext = Vec::new();
+    to.process(&mut plaintext, Write::Nothing).map(|_| plaintext)
+}
+
 #[test]
-fn keys_are_renewed_when_they_are_worn_or_when_the_peer_asks() {
-    let setting = setting(ClientAuth::Requested);
+fn key_updates_are_followed_and_a_modified_record_fails_the_connection() {
+    let setting = setting(ClientAuth::None);
     let trust = with_version(&setting, &version::TLS13);
-    let (server, client) = meet(&setting, trust, "localhost");
-    // No tickets are under way. The simulation is over: only what is sealed and opened is looked at.
-    let (mut server, mut client) = (server.unwrap(), client.unwrap());
-    for round in 0..3 {
-        let sealed = client.sender.sealed_with_new_keys(b"hello").unwrap();
-        server.receiver.feed(&sealed);
-        assert_eq!(server.receiver.opened().unwrap(), b"hello", "round {round}");
-        // The server was asked to renew its own.
-        let sealed = server.sender.sealed(b"world").unwrap();
-        assert_eq!(sealed.len(), 2 * (5 + 5 + 17), "the update, and the word");
-        client.receiver.feed(&sealed);
-        assert_eq!(client.receiver.opened().unwrap(), b"world", "round {round}");
+    let sim = setting.sim(1);
+    let identity = sim.run(|world| async move { setting.identity(&world).await }).unwrap();
+    let name = ServerName::try_from("localhost").unwrap();
+    let client = UnbufferedClientConnection::new(trust.config, name).unwrap();
+    let mut client = Session::new(Connection::Client(client));
+    let server = UnbufferedServerConnection::new(Arc::clone(&identity.0)).unwrap();
+    let mut server = Session::new(Connection::Server(server));
+    assert_eq!(client.write(Write::Nothing), Ok(Progress::Handshaking));
+    for _ in 0..2 {
+        deliver(&mut client, &mut server).unwrap();
+        deliver(&mut server, &mut client).unwrap();
     }
-    let mut sealed = client.sender.sealed(b"hello").unwrap();
-    *sealed.last_mut().unwrap() ^= 1;
-    server.receiver.feed(&sealed);
-    assert!(server.receiver.opened().is_err(), "a flipped bit");
+
+    for round in 0..3 {
+        client.write(Write::KeyUpdate).unwrap();
+        client.write(Write::Data(b"hello")).unwrap();
+        assert_eq!(deliver(&mut client, &mut server).unwrap(), b"hello", "round {round}");
+        server.write(Write::Data(b"world")).unwrap();
+        assert_eq!(server.buffers.outgoing.len(), 2 * (5 + 5 + 17), "a key update and the data");
+        assert_eq!(deliver(&mut server, &mut client).unwrap(), b"world", "round {round}");
+    }
+
+    client.write(Write::Data(b"hello")).unwrap();
+    *client.buffers.outgoing.last_mut().unwrap() ^= 1;
+    assert_eq!(deliver(&mut client, &mut server), Err(rustls::Error::DecryptError));
+    assert_eq!(server.write(Write::Data(b"world")), Err(rustls::Error::DecryptError));
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::BadRecordMac);
+    assert_eq!(deliver(&mut server, &mut client), Err(alert));
 }
 
 #[test]
@@ -253,17 +271,17 @@ fn whatever_a_stranger_sends_is_refused_and_harms_nobody() {
         let identity = setting.identity(&world).await;
         // The first words of an honest client.
         let name = ServerName::try_from("localhost").unwrap();
-        let mut client = UnbufferedClientConnection::new(Arc::clone(&trust.config), name).unwrap();
-        let (mut nothing, mut hello, mut early) = (BytesMut::new(), Vec::new(), BytesMut::new());
-        assert!(step(&mut client, &mut nothing, &mut hello, &mut early).is_ok());
+        let client = UnbufferedClientConnection::new(Arc::clone(&trust.config), name).unwrap();
+        let mut client = Session::new(Connection::Client(client));
+        assert_eq!(client.write(Write::Nothing), Ok(Progress::Handshaking));
+        let hello = client.buffers.outgoing;
         assert!(hello.len() > 100);
 
         let attempt = |bytes: &[u8]| {
-            let mut server = UnbufferedServerConnection::new(Arc::clone(&identity.0)).unwrap();
-            let (mut incoming, mut said) = (BytesMut::from(bytes), Vec::new());
-            let mut early = BytesMut::new();
-            let ended = step(&mut server, &mut incoming, &mut said, &mut early);
-            (ended.is_err(), said)
+            let server = UnbufferedServerConnection::new(Arc::clone(&identity.0)).unwrap();
+            let mut server = Session::new(Connection::Server(server));
+            server.incoming.extend_from_slice(bytes);
+            (server.write(Write::Nothing).is_err(), server.buffers.outgoing)
         };
         let (refused, answer) = attempt(&hello);
         assert!(!refused && !answer.is_empty());
