@@ -9,6 +9,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bench::{BenchError, Dialect, HdrLog, Outcome, Plan, ProducePlan, Watch};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
@@ -219,7 +220,7 @@ fn the_log_of_histograms_adds_up_to_the_run() {
     for entry in IntervalLogIterator::new(&lines) {
         let LogEntry::Interval(interval) = entry.unwrap() else { continue };
         assert_eq!(interval.tag().unwrap().as_str(), "produce");
-        let bytes = decode_base64(interval.encoded_histogram());
+        let bytes = BASE64_STANDARD.decode(interval.encoded_histogram()).unwrap();
         let part: Histogram<u64> = Deserializer::new().deserialize(&mut &bytes[..]).unwrap();
         sum.add(&part).unwrap();
         intervals += 1;
@@ -230,21 +231,6 @@ fn the_log_of_histograms_adds_up_to_the_run() {
     for quantile in [0.5, 0.9, 0.99, 1.0] {
         assert_eq!(sum.value_at_quantile(quantile), whole.value_at_quantile(quantile));
     }
-}
-
-fn decode_base64(text: &str) -> Vec<u8> {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0u32, 0);
-    for byte in text.bytes().filter(|byte| *byte != b'=') {
-        let digit = DIGITS.iter().position(|digit| *digit == byte).unwrap();
-        bits = (bits << 6) | digit as u32;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-        }
-    }
-    bytes
 }
 
 #[test]

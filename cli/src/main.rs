@@ -23,7 +23,6 @@ mod commands {
 /// Code that the subcommands share. It imports no subcommand (`ci/src/layers.rs`).
 mod support {
     pub(crate) mod args;
-    pub(crate) mod base64;
     pub(crate) mod configs;
     pub(crate) mod error;
     pub(crate) mod input;

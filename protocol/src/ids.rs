@@ -3,6 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
 /// Names a topic for ever. A name may be used again after deletion; an id never is.
 ///
 /// Sixteen bytes as Kafka sends a UUID (KIP-516). All zeros means "no id" on the wire and never names a real topic.
@@ -30,19 +33,9 @@ impl TopicId {
     }
 }
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = u128::from_be_bytes(self.0);
-        let mut text = [b'A'; 22];
-        // Twenty-one digits of six bits hold 126; the last one holds the two that are left, shifted up.
-        for (place, digit) in text.iter_mut().enumerate() {
-            let six =
-                if place < 21 { bits >> (122 - 6 * place) & 0x3f } else { (bits & 0b11) << 4 };
-            *digit = BASE64[six as usize];
-        }
-        f.pad(std::str::from_utf8(&text).expect("the base64 alphabet is ASCII"))
+        f.pad(&URL_SAFE_NO_PAD.encode(self.0))
     }
 }
 
@@ -64,18 +57,8 @@ impl FromStr for TopicId {
         if text.len() != 22 {
             return Err(InvalidTopicId);
         }
-        let mut bits = 0u128;
-        for (place, byte) in text.bytes().enumerate() {
-            let six = BASE64.iter().position(|&digit| digit == byte).ok_or(InvalidTopicId)? as u128;
-            if place < 21 {
-                bits = bits << 6 | six;
-            } else if six & 0x0f == 0 {
-                bits = bits << 2 | six >> 4;
-            } else {
-                return Err(InvalidTopicId);
-            }
-        }
-        Ok(Self(bits.to_be_bytes()))
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
+        bytes.map(Self).ok_or(InvalidTopicId)
     }
 }
 

@@ -1,63 +1,23 @@
-//! Base64 (RFC 4648) as SCRAM and tokens have it: strict, so that one value has one form.
+//! The two base64 variants (RFC 4648) of SCRAM, tokens and JSON output. Decoding accepts only the
+//! canonical encoding of a value.
 
-const STANDARD: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 
-/// With padding.
+/// Encodes with the standard alphabet and padding (RFC 4648, 4).
 pub fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let all = group.iter().fold(0_u32, |all, byte| all << 8 | u32::from(*byte));
-        let all = all << (8 * (3 - group.len()));
-        for place in 0..4 {
-            let digit = (all >> (18 - 6 * place)) as usize & 63;
-            text.push(if place <= group.len() { char::from(STANDARD[digit]) } else { '=' });
-        }
-    }
-    text
+    STANDARD.encode(bytes)
 }
 
-/// Reads text with padding.
+/// Decodes the standard alphabet with padding. Returns `None` for any other text.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let digits = text.strip_suffix("==").or_else(|| text.strip_suffix('=')).unwrap_or(text);
-    digits_to_bytes(digits.as_bytes(), |digit| match digit {
-        b'+' => Some(62),
-        b'/' => Some(63),
-        _ => None,
-    })
+    STANDARD.decode(text).ok()
 }
 
-/// Reads text without padding, in the alphabet for addresses: parts of tokens.
+/// Decodes the URL-safe alphabet without padding, as JWTs use it (RFC 7515, 2). Returns `None` for
+/// any other text.
 pub fn decode_url(text: &str) -> Option<Vec<u8>> {
-    digits_to_bytes(text.as_bytes(), |digit| match digit {
-        b'-' => Some(62),
-        b'_' => Some(63),
-        _ => None,
-    })
-}
-
-fn digits_to_bytes(digits: &[u8], special: impl Fn(u8) -> Option<u8>) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(digits.len() * 3 / 4 + 1);
-    let (mut left, mut bits) = (0_u32, 0);
-    for digit in digits {
-        let value = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            _ => special(*digit)?,
-        };
-        left = left << 6 | u32::from(value);
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((left >> bits).to_be_bytes()[3]);
-            left &= (1 << bits) - 1;
-        }
-    }
-    // Bits that say nothing are zeros, and a digit alone says nothing.
-    (left == 0 && bits < 6).then_some(bytes)
+    URL_SAFE_NO_PAD.decode(text).ok()
 }
 
 #[cfg(test)]

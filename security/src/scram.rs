@@ -8,6 +8,7 @@ use std::num::NonZeroU32;
 use metadata::{ScramCredential, ScramMechanism};
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
+use subtle::ConstantTimeEq;
 
 use crate::base64;
 use crate::secret::Secret;
@@ -57,8 +58,7 @@ fn hash(mechanism: ScramMechanism, message: &[u8]) -> Vec<u8> {
 
 /// Compares two keys, in a time that does not tell where they differ.
 fn are_equal(one: &[u8], other: &[u8]) -> bool {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, b"comparison");
-    hmac::verify(&key, one, hmac::sign(&key, other).as_ref()).is_ok()
+    one.ct_eq(other).into()
 }
 
 /// Hashes a password, which takes milliseconds.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::base64;
+use security::base64;
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use client::RecordView;
 use serde_json::{Value, json};
 
-use crate::support::base64;
+use security::base64;
 
 #[cfg(test)]
 mod tests;

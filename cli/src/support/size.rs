@@ -30,18 +30,7 @@ impl FromStr for Size {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (number, unit) = number_and_unit(text)
-            .ok_or_else(|| format!("{text:?} is not a size; write for example 64MiB"))?;
-        let shift = match unit.to_ascii_lowercase().trim_end_matches("ib").trim_end_matches('b') {
-            "" => 0,
-            "k" => 10,
-            "m" => 20,
-            "g" => 30,
-            "t" => 40,
-            _ => return Err(format!("{unit:?} is not a unit of size; use KiB, MiB, GiB or TiB")),
-        };
-        let bytes = number.checked_mul(1 << shift);
-        bytes.map(Self).ok_or_else(|| format!("{text} does not fit in 64 bits"))
+        broker::config::parse_size(text).map(Self).map_err(|error| error.to_string())
     }
 }
 
