@@ -1,0 +1,193 @@
+//! Validates records with the `jsonschema` crate, after bounding the work and depth it will need.
+//!
+//! The crate receives a document generated from the graph, with only local references. It therefore
+//! follows exactly the edges that were measured here, and has nothing to fetch.
+
+use serde_json::{Map, Value, json};
+
+use super::{JsonSchema, Keyword, Node, NodeId, ROOT};
+use crate::error::{Result, invalid, invalid_data};
+use crate::json::Json;
+use crate::limits::{Budget, MAX_NAME_BYTES, MAX_VALIDATOR_DEPTH, at_most};
+
+const MAX_REGEX_BYTES: usize = 1 << 20;
+const REGEX_COMPILE_STEPS: usize = 10_000;
+/// A detailed error holds the failure of every alternative, so its memory grows with the work.
+const MAX_EXPLAINED_STEPS: usize = 100_000;
+
+#[derive(Clone, Copy)]
+enum Height {
+    Unknown,
+    InProgress,
+    Known(usize),
+}
+
+impl JsonSchema {
+    pub(crate) fn encode(&self, value: &Json, out: &mut Vec<u8>) -> Result<()> {
+        let validator =
+            self.validator.get_or_init(|| self.compile()).as_ref().map_err(Clone::clone)?;
+        let budget = Budget::for_record();
+        self.charge(ROOT, value, 0, &budget)?;
+        let text = value.to_string();
+        let instance: Value =
+            serde_json::from_str(&text).map_err(|error| invalid_data("", error))?;
+        if budget.spent() > MAX_EXPLAINED_STEPS && !validator.is_valid(&instance) {
+            return Err(invalid_data("", "it does not match the schema"));
+        }
+        validator
+            .validate(&instance)
+            .map_err(|error| invalid_data(&error.instance_path().to_string(), error.masked()))?;
+        out.extend(text.as_bytes());
+        Ok(())
+    }
+
+    fn compile(&self) -> Result<jsonschema::Validator> {
+        let budget = Budget::new();
+        self.height(ROOT, 0, &mut vec![Height::Unknown; self.nodes.len()], &budget)?;
+        let mut definitions = Map::new();
+        for (id, node) in self.nodes.iter().enumerate() {
+            definitions.insert(id.to_string(), node.definition(&budget)?);
+        }
+        jsonschema::options()
+            .with_draft(jsonschema::Draft::Draft202012)
+            .offline()
+            // This engine runs in linear time; it rejects look-around and backreferences.
+            .with_pattern_options(jsonschema::PatternOptions::regex().size_limit(MAX_REGEX_BYTES))
+            .build(&json!({"$ref": "#/$defs/0", "$defs": definitions}))
+            .map_err(|error| invalid(format!("it cannot be used to validate records: {error}")))
+    }
+
+    /// Bounds the longest path without a repeated node, which bounds the recursion of the compiler.
+    /// Returns its length from `id`, and whether that length is independent of the path to `id`.
+    fn height(
+        &self,
+        id: NodeId,
+        depth: usize,
+        heights: &mut [Height],
+        budget: &Budget,
+    ) -> Result<(usize, bool)> {
+        budget.spend(1)?;
+        let known = match heights[id] {
+            Height::InProgress => return Ok((0, false)),
+            Height::Known(height) => Some(height),
+            Height::Unknown => None,
+        };
+        at_most(depth + known.unwrap_or(0), MAX_VALIDATOR_DEPTH, "levels of subschemas")?;
+        if let Some(height) = known {
+            return Ok((height, true));
+        }
+        heights[id] = Height::InProgress;
+        let node = &self.nodes[id];
+        let (mut height, mut is_final) = (0, node.passes() == 1);
+        for _ in 0..node.passes() {
+            for child in node.keywords.values().flat_map(Keyword::subschemas) {
+                let (below, child_is_final) = self.height(child, depth + 1, heights, budget)?;
+                height = height.max(below + 1);
+                is_final &= child_is_final;
+            }
+        }
+        heights[id] = if is_final { Height::Known(height) } else { Height::Unknown };
+        Ok((height, is_final))
+    }
+
+    /// Visits every pair of a subschema and a value that validation can visit.
+    fn charge(&self, id: NodeId, value: &Json, depth: usize, budget: &Budget) -> Result<()> {
+        at_most(depth, MAX_VALIDATOR_DEPTH, "levels of subschemas")?;
+        let node = &self.nodes[id];
+        let (items, members) = (value.items(), value.members());
+        let visit = |id, value: &Json| self.charge(id, value, depth + 1, budget);
+        budget.spend(1 + value.as_str().map_or(0, |text| text.len() / 16))?;
+        for (&name, keyword) in (0..node.passes()).flat_map(|_| &node.keywords) {
+            match (name, keyword) {
+                ("uniqueItems" | "enum" | "const", Keyword::Value(expected)) => {
+                    budget.spend(expected.weight() / 4 + value.weight())?;
+                }
+                (_, Keyword::Value(expected)) => budget.spend(expected.weight() / 4)?,
+                ("properties", Keyword::Map(ids)) => {
+                    budget.spend(members.len() + ids.len() / 16)?;
+                    for (key, member) in members {
+                        ids.get(key).map_or(Ok(()), |&id| visit(id, member))?;
+                    }
+                }
+                ("prefixItems", Keyword::List(ids)) => {
+                    ids.iter().zip(items).try_for_each(|(&id, item)| visit(id, item))?;
+                }
+                _ => {
+                    for id in keyword.subschemas() {
+                        budget.spend(1)?;
+                        match name {
+                            "items" | "contains" | "unevaluatedItems" => {
+                                items.iter().try_for_each(|item| visit(id, item))?;
+                            }
+                            "propertyNames" => {
+                                members
+                                    .iter()
+                                    .try_for_each(|it| visit(id, &it.0.as_str().into()))?;
+                            }
+                            "patternProperties"
+                            | "additionalProperties"
+                            | "unevaluatedProperties" => {
+                                for (key, member) in members {
+                                    budget.spend_on(key)?;
+                                    visit(id, member)?;
+                                }
+                            }
+                            _ => visit(id, value)?,
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Node {
+    /// `unevaluatedProperties` and `unevaluatedItems` apply their sibling keywords again.
+    fn passes(&self) -> usize {
+        1 + usize::from(self.has("unevaluatedProperties"))
+            + usize::from(self.has("unevaluatedItems"))
+    }
+
+    /// This node in draft 2020-12, with each subschema replaced by a reference.
+    fn definition(&self, budget: &Budget) -> Result<Value> {
+        if let Some(constant) = self.constant {
+            return Ok(constant.into());
+        }
+        let patterns = self.map("patternProperties").keys().map(String::as_str);
+        for pattern in patterns.chain(self.value("pattern").and_then(Json::as_str)) {
+            at_most(pattern.len(), 4 * MAX_NAME_BYTES, "bytes in a pattern")?;
+            budget.spend(REGEX_COMPILE_STEPS)?;
+        }
+        budget.spend(64)?;
+        let pointer = |id: &NodeId| format!("#/$defs/{id}");
+        let reference = |id: &NodeId| json!({"$ref": pointer(id)});
+        let mut object = Map::new();
+        for (&name, keyword) in &self.keywords {
+            let value = match keyword {
+                Keyword::Value(value) => {
+                    serde_json::from_str(&value.to_string()).map_err(invalid)?
+                }
+                Keyword::Schema(id) if name == "$ref" => pointer(id).into(),
+                Keyword::Schema(id) => reference(id),
+                Keyword::List(ids) => ids.iter().map(reference).collect(),
+                Keyword::Map(ids) => {
+                    ids.iter().map(|(key, id)| (key.clone(), reference(id))).collect()
+                }
+            };
+            object.insert(name.to_owned(), value);
+        }
+        // In draft 4, a boolean makes the ordinary limit exclusive.
+        for (exclusive, ordinary) in
+            [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")]
+        {
+            if let Some(&Value::Bool(is_exclusive)) = object.get(exclusive) {
+                object.remove(exclusive);
+                if is_exclusive && let Some(limit) = object.remove(ordinary) {
+                    object.insert(exclusive.to_owned(), limit);
+                }
+            }
+        }
+        Ok(object.into())
+    }
+}

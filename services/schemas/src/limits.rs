@@ -1,0 +1,87 @@
+//! Bounds on untrusted input. Exceeding one gives [`Error::LimitExceeded`].
+
+use std::cell::Cell;
+
+use crate::error::{Error, Result};
+
+/// Bytes in a schema, both as submitted and as printed.
+pub const MAX_SCHEMA_BYTES: usize = 1 << 20;
+/// Direct and indirect references of one schema.
+pub const MAX_REFERENCES: usize = 256;
+/// Bytes in all references of one schema together.
+pub const MAX_REFERENCE_BYTES: usize = 4 << 20;
+/// Bytes in a record, as a payload or as JSON input.
+pub const MAX_PAYLOAD_BYTES: usize = 8 << 20;
+/// Bytes of JSON that decoding one record may produce.
+pub const MAX_DECODED_BYTES: usize = 64 << 20;
+/// Nesting of JSON arrays and objects, in schemas and in records.
+pub const MAX_JSON_DEPTH: usize = 120;
+/// Nesting of Protobuf declarations and option values.
+pub const MAX_PROTOBUF_DEPTH: usize = 32;
+/// Nesting reached while following named types and `$ref`.
+pub const MAX_TRAVERSAL_DEPTH: usize = 200;
+/// Nesting of subschemas, including `$ref`, when a record is validated against a JSON Schema.
+pub const MAX_VALIDATOR_DEPTH: usize = 64;
+/// Bytes in a fully qualified Avro or Protobuf name, or in a JSON Schema URL.
+pub const MAX_NAME_BYTES: usize = 1024;
+/// Steps in parsing, printing or comparing one pair of schemas. A step is roughly one visited
+/// element or 16 bytes of text.
+pub const MAX_STEPS: usize = 4_000_000;
+/// Incompatibilities that one check reports. Further ones are omitted without an error.
+pub const MAX_INCOMPATIBILITIES: usize = 100;
+
+pub(crate) fn at_most(count: usize, limit: usize, what: &'static str) -> Result<()> {
+    if count > limit { Err(Error::LimitExceeded { what, limit }) } else { Ok(()) }
+}
+
+/// Counts the work and the recursion depth of one operation.
+pub(crate) struct Budget {
+    limit: usize,
+    steps: Cell<usize>,
+    depth: Cell<usize>,
+}
+
+/// One level of recursion; dropping it leaves the level.
+pub(crate) struct Level<'a>(&'a Cell<usize>);
+
+impl Budget {
+    pub(crate) fn new() -> Self {
+        Self::with_limit(MAX_STEPS)
+    }
+
+    /// Records may be larger than schemas, so their conversion has a higher limit.
+    pub(crate) fn for_record() -> Self {
+        Self::with_limit(4 * MAX_STEPS)
+    }
+
+    fn with_limit(limit: usize) -> Self {
+        Self { limit, steps: Cell::new(0), depth: Cell::new(0) }
+    }
+
+    pub(crate) fn spend(&self, steps: usize) -> Result<()> {
+        self.steps.set(self.steps.get().saturating_add(steps));
+        at_most(self.steps.get(), self.limit, "processing steps")
+    }
+
+    pub(crate) fn spent(&self) -> usize {
+        self.steps.get()
+    }
+
+    /// Charges for copying or comparing `text`.
+    pub(crate) fn spend_on(&self, text: &str) -> Result<()> {
+        self.spend(1 + text.len() / 16)
+    }
+
+    pub(crate) fn descend(&self) -> Result<Level<'_>> {
+        self.spend(1)?;
+        at_most(self.depth.get() + 1, MAX_TRAVERSAL_DEPTH, "levels of nested types")?;
+        self.depth.set(self.depth.get() + 1);
+        Ok(Level(&self.depth))
+    }
+}
+
+impl Drop for Level<'_> {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - 1);
+    }
+}

@@ -1,0 +1,147 @@
+//! Converts between Protobuf records, with their message indexes, and JSON.
+
+use std::io;
+
+use prost_reflect::prost::Message as _;
+use prost_reflect::{
+    Cardinality, DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+};
+
+use super::ProtobufSchema;
+use super::ast::{File, qualify};
+use crate::error::{Error, Result, invalid, invalid_data, quote};
+use crate::limits::{Budget, MAX_DECODED_BYTES, MAX_PROTOBUF_DEPTH, at_most};
+use crate::{read_zigzag, write_zigzag};
+
+impl ProtobufSchema {
+    pub(crate) fn decode(&self, mut body: &[u8]) -> Result<String> {
+        let indexes = read_indexes(&mut body)
+            .ok_or_else(|| invalid_data("", "the message indexes are malformed"))?;
+        let message = DynamicMessage::decode(self.message_at(&indexes)?, body)
+            .map_err(|error| invalid_data("", error))?;
+        check(&message, 0, &Budget::for_record())?;
+        let options = SerializeOptions::new()
+            .stringify_64_bit_integers(false)
+            .use_proto_field_name(true)
+            .skip_default_fields(false);
+        let mut out = BoundedOutput(Vec::new());
+        let result =
+            message.serialize_with_options(&mut serde_json::Serializer::new(&mut out), &options);
+        at_most(out.0.len(), MAX_DECODED_BYTES, "bytes of decoded JSON")?;
+        result.map_err(|error| invalid_data("", error))?;
+        String::from_utf8(out.0).map_err(|error| invalid_data("", error))
+    }
+
+    pub(crate) fn encode(
+        &self,
+        json: &str,
+        message: Option<&str>,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
+        let indexes = match message {
+            Some(name) => self
+                .indexes_of(name)
+                .ok_or_else(|| Error::Undefined(format!("message {}", quote(name))))?,
+            None => vec![0],
+        };
+        let mut deserializer = serde_json::Deserializer::from_str(json);
+        let message = DynamicMessage::deserialize(self.message_at(&indexes)?, &mut deserializer)
+            .map_err(|error| invalid_data("", error))?;
+        check(&message, 0, &Budget::for_record())?;
+        // The first message is abbreviated to an empty list.
+        let indexes = if indexes == [0] { &[][..] } else { &indexes };
+        write_zigzag(indexes.len() as i64, out);
+        indexes.iter().for_each(|&index| write_zigzag(index as i64, out));
+        out.extend(message.encode_to_vec());
+        Ok(())
+    }
+
+    fn main(&self) -> Result<&File> {
+        self.files.last().ok_or_else(|| invalid("the schema is empty"))
+    }
+
+    fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor> {
+        let missing = || invalid_data("", format!("the schema has no message at {indexes:?}"));
+        let file = self.main()?;
+        let (mut name, mut declared) = (file.package.clone(), &file.declarations);
+        for &index in indexes {
+            let message = declared.messages.get(index).ok_or_else(missing)?;
+            (name, declared) = (qualify(&name, &message.name), &message.declarations);
+        }
+        self.pool()?.get_message_by_name(&name).ok_or_else(missing)
+    }
+
+    fn indexes_of(&self, name: &str) -> Option<Vec<usize>> {
+        let file = self.main().ok()?;
+        let name = name.trim_start_matches('.');
+        let name = name.strip_prefix(&format!("{}.", file.package)).unwrap_or(name);
+        let mut declared = &file.declarations;
+        let index_of = |part| {
+            let index = declared.messages.iter().position(|message| message.name == part)?;
+            declared = &declared.messages[index].declarations;
+            Some(index)
+        };
+        name.split('.').map(index_of).collect()
+    }
+}
+
+fn read_indexes(input: &mut &[u8]) -> Option<Vec<usize>> {
+    let mut next = || usize::try_from(read_zigzag(input)?).ok();
+    match next()? {
+        0 => Some(vec![0]),
+        count @ ..=MAX_PROTOBUF_DEPTH => (0..count).map(|_| next()).collect(),
+        _ => None,
+    }
+}
+
+/// Checks required fields and bounds the nesting. The contents of `google.protobuf.Any` count too,
+/// because the JSON mapping expands them.
+fn check(message: &DynamicMessage, depth: usize, budget: &Budget) -> Result<()> {
+    at_most(depth, MAX_PROTOBUF_DEPTH, "levels of Protobuf nesting")?;
+    let descriptor = message.descriptor();
+    budget.spend(1 + descriptor.fields().len())?;
+    let mut required = descriptor.fields().filter(|it| it.cardinality() == Cardinality::Required);
+    if let Some(missing) = required.find(|field| !message.has_field(field)) {
+        return Err(invalid_data("", "the required field is missing").inside(missing.name()));
+    }
+    if descriptor.full_name() == "google.protobuf.Any"
+        && let Ok(any) = message.transcode_to::<prost_reflect::prost_types::Any>()
+        && let Some(name) = any.type_url.rsplit('/').next()
+        && let Some(packed) = descriptor.parent_pool().get_message_by_name(name)
+    {
+        budget.spend(any.value.len() / 16)?;
+        let packed = DynamicMessage::decode(packed, &any.value[..])
+            .map_err(|error| invalid_data("", error))?;
+        check(&packed, depth + 1, budget)?;
+    }
+    let fields = message.fields().map(|(field, value)| (field.name().to_owned(), value));
+    let extensions = message.extensions().map(|(field, value)| (field.name().to_owned(), value));
+    for (name, value) in fields.chain(extensions) {
+        let items: Vec<_> = match value {
+            Value::List(items) => items.iter().filter_map(Value::as_message).collect(),
+            Value::Map(entries) => entries.values().filter_map(Value::as_message).collect(),
+            _ => value.as_message().into_iter().collect(),
+        };
+        items
+            .into_iter()
+            .try_for_each(|it| check(it, depth + 1, budget))
+            .map_err(|it| it.inside(&name))?;
+    }
+    Ok(())
+}
+
+/// Fails once the output exceeds `MAX_DECODED_BYTES`. Defaults make it much larger than the input.
+struct BoundedOutput(Vec<u8>);
+
+impl io::Write for BoundedOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() > MAX_DECODED_BYTES {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,277 @@
+//! Untrusted input gives a result or a typed error, in bounded time and on a 2 MiB stack.
+
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use schemas::SchemaType::{Avro, Json, Protobuf};
+use schemas::limits::*;
+use schemas::{CompatibilityLevel, Error, Reference, Schema, check_compatibility};
+
+use crate::recorded::{pairs, text};
+use crate::{Random, can_read, parse, round_trip};
+
+/// The deadline is generous because this is an unoptimized build on a machine that may be busy.
+#[expect(clippy::disallowed_methods, reason = "the test measures real time")]
+fn on_small_stack(test: impl FnOnce() + Send + 'static) {
+    let start = Instant::now();
+    let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(test);
+    thread.expect("a thread").join().expect("no panic");
+    assert!(start.elapsed() < Duration::from_secs(300));
+}
+
+#[track_caller]
+fn assert_limited<T>(result: Result<T, Error>) {
+    let error = result.err();
+    assert!(matches!(error, Some(Error::LimitExceeded { .. })), "{error:?}");
+}
+
+fn nested(open: &str, core: &str, close: &str, depth: usize) -> String {
+    open.repeat(depth) + core + &close.repeat(depth)
+}
+
+/// Increases the depth until `attempt` fails, which must be because of a limit. Returns the last
+/// depth that succeeded. This runs the deepest accepted input of each kind on the small stack.
+#[track_caller]
+fn deepest<T>(attempt: impl Fn(usize) -> Result<T, Error>) -> usize {
+    let depth =
+        (1..=2 * MAX_TRAVERSAL_DEPTH).find(|&depth| attempt(depth).is_err()).expect("a limit");
+    assert_limited(attempt(depth));
+    depth - 1
+}
+
+/// Prints a schema in all forms and compares it with itself.
+fn exercise(schema: Schema) -> Result<Schema, Error> {
+    schema.normalized_text()?;
+    Schema::parse(schema.schema_type(), &schema.serialized()?, &[])?;
+    assert_eq!(check_compatibility(CompatibilityLevel::Backward, &schema, &[&schema])?, []);
+    Ok(schema)
+}
+
+/// Records `T0` to `T{length}`, of which each has `uses` fields of the previous type.
+fn avro_chain(length: usize, uses: usize) -> Vec<String> {
+    let record = |index: usize| {
+        let previous = index.checked_sub(1).map_or("null".to_owned(), |index| format!("T{index}"));
+        let fields: Vec<_> =
+            (0..uses).map(|it| format!(r#"{{"name":"f{it}","type":"{previous}"}}"#)).collect();
+        format!(r#"{{"type":"record","name":"T{index}","fields":[{}]}}"#, fields.join(","))
+    };
+    (0..=length).map(record).collect()
+}
+
+/// Definitions of which each is `link` with `NEXT` replaced by a reference to the next one.
+fn json_chain(length: usize, link: &str) -> String {
+    let definition = |index| {
+        format!(
+            r#""{index}":{},"#,
+            link.replace("NEXT", &format!(r##"{{"$ref":"#/$defs/{}"}}"##, index + 1))
+        )
+    };
+    let definitions: String = (0..length).map(definition).collect();
+    let draft = "https://json-schema.org/draft/2020-12/schema";
+    format!(
+        r##"{{"$schema":"{draft}","$ref":"#/$defs/0","$defs":{{{definitions}"{length}":{{"type":"integer"}}}}}}"##
+    )
+}
+
+#[test]
+fn size_and_reference_count_are_limited() {
+    assert_limited(Schema::parse(Json, &(" ".repeat(MAX_SCHEMA_BYTES) + "{}"), &[]));
+    assert_limited(Schema::parse(
+        Json,
+        "{}",
+        &[Reference { name: "a", text: "{}" }; MAX_REFERENCES + 1],
+    ));
+    assert_limited(parse(Avro, "\"bytes\"").decode(&vec![0; MAX_PAYLOAD_BYTES + 1]));
+}
+
+#[test]
+fn avro_depth_is_limited() {
+    on_small_stack(|| {
+        let depth = deepest(|depth| {
+            let schema = Schema::parse(
+                Avro,
+                &nested(r#"{"type":"array","items":"#, "\"int\"", "}", depth),
+                &[],
+            )?;
+            exercise(schema)?.encode(1, &nested("[", "1", "]", depth), None)
+        });
+        assert_eq!(depth, MAX_JSON_DEPTH);
+        deepest(|length| {
+            let chain = avro_chain(length, 1);
+            let references: Vec<_> =
+                chain.iter().map(|text| Reference { name: "", text }).collect();
+            let schema = Schema::parse(Avro, &format!("\"T{length}\""), &references)?;
+            check_compatibility(CompatibilityLevel::Backward, &schema, &[&schema])
+                .and(schema.decode(&[]))
+        });
+        // Forward references are expanded when the schema is printed.
+        deepest(|length| {
+            let chain: Vec<_> = avro_chain(length, 1).into_iter().rev().collect();
+            Schema::parse(Avro, &format!("[{}]", chain.join(",")), &[])
+        });
+        let list = parse(
+            Avro,
+            r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#,
+        );
+        deepest(|length| list.decode(&[vec![2; length], vec![0]].concat()));
+        deepest(|length| list.encode(1, &nested(r#"{"next":"#, "null", "}", length), None));
+    });
+}
+
+#[test]
+fn json_schema_depth_is_limited() {
+    on_small_stack(|| {
+        deepest(|depth| {
+            exercise(Schema::parse(Json, &nested(r#"{"items":"#, "{}", "}", depth), &[])?)
+        });
+        for link in [
+            "NEXT",
+            r#"{"properties":{"a":NEXT}}"#,
+            r#"{"anyOf":[NEXT]}"#,
+            r#"{"not":{"not":NEXT}}"#,
+        ] {
+            deepest(|length| exercise(Schema::parse(Json, &json_chain(length, link), &[])?));
+            deepest(|length| parse(Json, &json_chain(length, link)).encode(1, "1", None));
+        }
+        let list = parse(Json, r##"{"items":{"$ref":"#"}}"##);
+        deepest(|depth| list.encode(1, &nested("[", "", "]", depth), None));
+    });
+}
+
+#[test]
+fn protobuf_depth_is_limited() {
+    on_small_stack(|| {
+        let parse_text = |text: String| exercise(Schema::parse(Protobuf, &text, &[])?);
+        assert_eq!(
+            deepest(|depth| parse_text(nested("message M {", "", "}", depth))),
+            MAX_PROTOBUF_DEPTH
+        );
+        deepest(|depth| {
+            parse_text(format!(
+                "message M {{ {} }}",
+                nested("optional group G = 1 {", "", "}", depth)
+            ))
+        });
+        deepest(|depth| parse_text(format!("option (a) = {};", nested("{a:", "1", "}", depth))));
+        deepest(|depth| parse_text(format!("option (a) = {};", nested("[", "1", "]", depth))));
+        deepest(|depth| parse_text(format!("option (a){} = 1;", ".a".repeat(depth))));
+        deepest(|length| {
+            let files: Vec<_> =
+                (0..length).map(|it| (it.to_string(), format!("import '{}';", it + 1))).collect();
+            let references: Vec<_> =
+                files.iter().map(|(name, text)| Reference { name, text }).collect();
+            Schema::parse(Protobuf, "import '0';", &references)
+        });
+
+        let schema = parse(
+            Protobuf,
+            "import 'google/protobuf/any.proto'; message M { optional M m = 1; optional google.protobuf.Any a = 2; }",
+        );
+        for open in [r#"{"m":"#, r#"{"a":{"@type":"type.googleapis.com/M","m":"#] {
+            let close = "}".repeat(open.matches('{').count());
+            deepest(|depth| {
+                schema.decode(&schema.encode(1, &nested(open, "{}", &close, depth), None)?[5..])
+            });
+        }
+        assert_limited(schema.encode(1, &nested(r#"{"m":"#, "{}", "}", MAX_JSON_DEPTH), None));
+    });
+}
+
+#[test]
+fn shared_types_are_compared_once() {
+    on_small_stack(|| {
+        let avro = parse(Avro, &format!("[{}]", avro_chain(20, 2).join(",")));
+        assert!(can_read(&avro, &avro));
+        let json = parse(Json, &json_chain(20, r#"{"properties":{"a":NEXT,"b":NEXT}}"#));
+        assert!(can_read(&json, &json));
+        assert_eq!(round_trip(&json, r#"{"a":{}}"#, None).1, r#"{"a":{}}"#);
+    });
+}
+
+#[test]
+fn work_is_limited() {
+    on_small_stack(|| {
+        let constants: Vec<_> = (0..1500).map(|it| format!(r#"{{"const":{it}}}"#)).collect();
+        let wide = parse(Json, &format!(r#"{{"oneOf":[{}]}}"#, constants.join(",")));
+        assert_limited(check_compatibility(CompatibilityLevel::Backward, &wide, &[&wide]));
+        // A block of 2^25 items that are zero bytes long.
+        assert_limited(
+            parse(Avro, r#"{"type":"array","items":"null"}"#).decode(&[0x80, 0x80, 0x80, 0x20, 0]),
+        );
+    });
+}
+
+fn mutate(random: &mut Random, input: &[u8], donor: &[u8]) -> Vec<u8> {
+    let mut bytes = input.to_vec();
+    for _ in 0..=random.below(3) {
+        let start = random.below(bytes.len() + 1);
+        let end = (start + random.below(12)).min(bytes.len());
+        let from = random.below(donor.len());
+        let replacement = match random.below(5) {
+            0 => Vec::new(),
+            1 => bytes[start..end].repeat(2),
+            2 => donor[from..(from + random.below(40)).min(donor.len())].to_vec(),
+            3 => bytes[start..end]
+                .iter()
+                .enumerate()
+                .map(|(at, byte)| byte ^ u8::from(at == 0))
+                .collect(),
+            _ => bytes[start..end]
+                .iter()
+                .enumerate()
+                .map(|(at, &byte)| if at == 0 { random.below(256) as u8 } else { byte })
+                .collect(),
+        };
+        bytes.splice(start..end, replacement);
+    }
+    bytes
+}
+
+/// Set `SCHEMAS_MUTATIONS` for a longer run.
+#[test]
+fn mutated_schemas_and_records_cause_no_panic() {
+    on_small_stack(|| {
+        let rounds = std::env::var("SCHEMAS_MUTATIONS").map_or(10_000, |it| it.parse().unwrap());
+        let mut corpus: Vec<_> = pairs()
+            .iter()
+            .map(|it| parse(text(it, "type").parse().unwrap(), text(it, "new")))
+            .collect();
+        corpus.extend((0..20).map(|_| parse(Protobuf, crate::protobuf::ORDER)));
+        let records = [
+            "{}",
+            r#"{"v":1}"#,
+            r#"{"v":"a","id":1}"#,
+            r#"{"v":[1,2]}"#,
+            r#"{"v":{"a":1}}"#,
+            r#"{"id":1,"gift":{}}"#,
+        ];
+        let (mut random, mut accepted) = (Random(7), 0);
+        for _ in 0..rounds {
+            let (original, donor) = (random.pick(&corpus), random.pick(&corpus).text().as_bytes());
+            let kind = original.schema_type();
+            let text = if kind == Protobuf && random.below(2) == 0 {
+                let descriptor = STANDARD.decode(original.serialized().unwrap()).unwrap();
+                STANDARD.encode(mutate(&mut random, &descriptor, &descriptor))
+            } else {
+                String::from_utf8_lossy(&mutate(&mut random, original.text().as_bytes(), donor))
+                    .into_owned()
+            };
+            let Ok(schema) = Schema::parse(kind, &text, &[]) else { continue };
+            accepted += 1;
+            // The registry must be able to load what it has stored.
+            assert_eq!(parse(kind, schema.text()).text(), schema.text(), "{text}");
+            parse(kind, &schema.normalized_text().unwrap());
+            schema.serialized().unwrap();
+            assert!(can_read(&schema, &schema), "{text}");
+            check_compatibility(CompatibilityLevel::Full, &schema, &[original]).unwrap();
+            for payload in records.iter().filter_map(|json| schema.encode(1, json, None).ok()) {
+                schema.decode(&payload[5..]).unwrap();
+                if let Ok(json) = schema.decode(&mutate(&mut random, &payload[5..], &payload)) {
+                    serde_json::from_str::<serde_json::Value>(&json).unwrap();
+                }
+            }
+        }
+        assert!(accepted > rounds / 20, "only {accepted} mutated schemas were valid");
+    });
+}
