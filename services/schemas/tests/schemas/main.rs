@@ -2,6 +2,7 @@
 
 mod avro;
 mod bounds;
+mod java;
 mod json_schema;
 mod protobuf;
 mod recorded;
