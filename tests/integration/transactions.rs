@@ -199,7 +199,11 @@ impl Producer {
         let transactional_id = &self.id;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let version = if self.dialect == Dialect::Classic { 1 } else { 5 };
-        let answer = self.client.ask(Api::EndTxn, version, &request);
+        let asked = self.client.send(Api::EndTxn, version, &request);
+        if self.client.is_closed() {
+            return ErrorCode::NetworkException;
+        }
+        let answer = self.client.receive(asked);
         let body = answer.read::<EndTxnResponse>();
         if !body.error_code.is_error() && self.dialect == Dialect::EpochEach {
             (self.producer, self.epoch, self.sequence) = (body.producer_id, body.producer_epoch, 0);
@@ -480,16 +484,25 @@ fn a_late_end_by_an_old_connection_does_not_decide_either() {
     assert_eq!(producer.send("1"), ErrorCode::None);
     let (id, epoch) = (producer.producer, producer.epoch);
     // The client gives up its connection, says again how its transaction ends, and goes on.
-    let mut old = std::mem::replace(&mut producer.client, server.connect());
+    let mut pooled = server.connect();
+    find_coordinator(&mut pooled, "a");
+    let old = std::mem::replace(&mut producer.client, server.connect());
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(producer.send("2"), ErrorCode::None);
-    std::mem::swap(&mut old, &mut producer.client);
-    for committed in [true, false] {
-        let code = patiently(|| producer.end_as(id, epoch, committed));
-        assert_eq!(code, ErrorCode::InvalidProducerEpoch);
+    for (mut client, committed) in [(old, true), (pooled, false)] {
+        let request = EndTxnRequest {
+            transactional_id: "a",
+            producer_id: id,
+            producer_epoch: epoch,
+            committed,
+        };
+        client.send(Api::EndTxn, 1, &request);
+        assert!(client.is_closed(), "the connection is closed instead of fencing the producer");
     }
     assert_eq!(settled_values(&server), ["1"], "2 is open");
-    std::mem::swap(&mut old, &mut producer.client);
+    assert_eq!(server.plan.metric("corelog_transactions_stale_end_total").unwrap(), 2.0);
+    // A live client retries on a new connection.
+    producer.client = server.connect();
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(settled(&mut server.connect()).values, ["1", "2"]);
 }

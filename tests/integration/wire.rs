@@ -177,6 +177,14 @@ impl Client {
         Answer { bytes: bytes.split_off(header_bytes), version }
     }
 
+    /// Waits for the next byte and returns whether the broker closed the connection instead.
+    pub(crate) fn is_closed(&mut self) -> bool {
+        match self.stream.peek(&mut [0]) {
+            Ok(bytes) => bytes == 0,
+            Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
+        }
+    }
+
     /// Creates a topic and gives the code of the answer.
     pub(crate) fn create(
         &mut self,

@@ -35,7 +35,7 @@ mod transaction;
 pub(crate) use ask::{Listed, add, describe, end, init, list, verify};
 pub(crate) use join::{Batch, belongs, join};
 pub(crate) use markers::write_here;
-pub(crate) use transaction::{EPOCH_EACH, End, Init, Joining, Producer, State};
+pub(crate) use transaction::{EPOCH_EACH, End, Init, Joining, Producer, STALE_CONNECTION, State};
 
 /// The topic that holds the records of transactional ids.
 pub(crate) const TOPIC: &str = "__transaction_state";

@@ -129,6 +129,8 @@ pub(crate) enum Broken {
     CutOff,
     #[error("the answer would have {0} bytes, more than a frame can")]
     TooLarge(usize),
+    #[error("EndTxn arrived on an older connection than its transaction used; the client retries")]
+    StaleConnection,
 }
 
 impl Request {
@@ -488,6 +490,7 @@ fn close(error: &Broken) -> Handled {
     Handled::Close(match error {
         Broken::Decode(_) => "the request cannot be decoded",
         Broken::Encode(_) | Broken::TooLarge(_) => "the answer cannot be encoded",
+        Broken::StaleConnection => "EndTxn on an older connection than its transaction used",
         Broken::CutOff => "this broker is isolated from its cluster",
     })
 }

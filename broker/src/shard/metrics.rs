@@ -118,6 +118,8 @@ counters! {
         "Transactions that their producers aborted.";
     TransactionsThrottled "corelog_transactions_throttled_total"
         "Times a transaction could not begin because too many were open.";
+    StaleEndTxn "corelog_transactions_stale_end_total"
+        "Connections closed because EndTxn arrived on an older connection than its transaction used.";
     TransactionsTimedOut "corelog_transactions_timed_out_total"
         "Transactions aborted because they took too long.";
     ShareRecords "corelog_share_records_total"

@@ -110,7 +110,13 @@ impl Story {
             let back = self.seeded.below(self.network.len().min(RECENT) as u64) as usize;
             let (epoch, message) = &self.network[self.network.len() - 1 - back];
             self.ghost.epoch = *epoch;
-            self.late_refused += usize::from(self.ghost.deliver(message).is_error());
+            let code = self.ghost.deliver(message);
+            self.late_refused += usize::from(code.is_error());
+            if code == ErrorCode::NetworkException {
+                // The broker closed the older connection. Move the open transaction to a newer one.
+                self.reconnect();
+                assert_eq!(patiently(|| self.producer.add()), ErrorCode::None);
+            }
         }
         for (partition, at) in [(0, 0), (1, 1)] {
             let seen = read_partition(&mut self.ghost.client, partition, true);
@@ -157,12 +163,16 @@ impl Story {
         }
         if number > TRANSACTIONS / 2 && self.seeded.chance(10) {
             self.server.kill_and_restart();
-            self.ghost.client = self.server.connect();
-            // So the broker has met this connection first.
-            find_coordinator(&mut self.ghost.client, "a");
-            self.producer.client = self.server.connect();
+            self.reconnect();
         }
         self.haunt();
+    }
+
+    fn reconnect(&mut self) {
+        self.ghost.client = self.server.connect();
+        // So the broker has met this connection first.
+        find_coordinator(&mut self.ghost.client, "a");
+        self.producer.client = self.server.connect();
     }
 
     fn judge(mut self) {

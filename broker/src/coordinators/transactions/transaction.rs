@@ -24,7 +24,7 @@ mod end;
 mod facts;
 mod init;
 
-pub(crate) use end::End;
+pub(crate) use end::{End, STALE_CONNECTION};
 pub(crate) use facts::{Facts, State};
 pub(crate) use init::Init;
 

@@ -8,7 +8,7 @@ use protocol::kafka::end_txn::{EndTxnRequest, EndTxnResponse};
 use protocol::metadata::acl::{Operation, ResourceType};
 
 use super::{Broken, Request};
-use crate::coordinators::transactions::{self, EPOCH_EACH, End, Producer};
+use crate::coordinators::transactions::{self, EPOCH_EACH, End, Producer, STALE_CONNECTION};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 use crate::shard::metrics::Count;
@@ -28,6 +28,10 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         true => transactions::end(&request.shard, id, command).await,
         false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
     };
+    if ended == Err(STALE_CONNECTION) {
+        request.shard.metrics.add(Count::StaleEndTxn, 1);
+        return Err(Broken::StaleConnection);
+    }
     let count =
         if body.committed { Count::TransactionsCommitted } else { Count::TransactionsAborted };
     request.shard.metrics.add(count, u64::from(ended.is_ok()));

@@ -44,7 +44,13 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         let body = request.bytes.slice_ref(body);
         let answered =
             serve_carried(request.connection, (api, version), body, request.arrived).await;
-        let wrong = |error: Broken| Fault::refused(ErrorCode::InvalidRequest, error.to_string());
+        let wrong = |error: Broken| {
+            if matches!(error, Broken::StaleConnection) {
+                request.connection.client.leave();
+                return Fault::refused(ErrorCode::NetworkException, error.to_string());
+            }
+            Fault::refused(ErrorCode::InvalidRequest, error.to_string())
+        };
         return answer(request, version, &answered.map_err(wrong)?);
     }
     let response = match api {

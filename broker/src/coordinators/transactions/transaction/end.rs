@@ -17,6 +17,10 @@ pub(crate) struct End {
     pub(crate) connected: Nanos,
 }
 
+/// The result of an EndTxn that arrived on an older connection than its transaction used. The code
+/// is never sent: the broker closes the connection, and a live client retries on a new one.
+pub(crate) const STALE_CONNECTION: ErrorCode = ErrorCode::NetworkException;
+
 /// What becomes of the request.
 enum Verdict {
     Ends,
@@ -104,6 +108,9 @@ impl Transaction {
     /// A request that was held up on the way could decide about a later transaction (KAFKA-17754). A client gives up the
     /// connection of a request that it no longer waits for: what comes by an older connection than the one over which the
     /// transaction has grown is not meant for it.
+    ///
+    /// Connection pools and proxies also send valid requests on older connections, so the producer
+    /// is not fenced: see [`STALE_CONNECTION`].
     fn judge_classic(&self, request: End) -> Verdict {
         let facts = &self.facts;
         if request.producer.id != facts.producer {
@@ -114,7 +121,7 @@ impl Transaction {
         }
         match (facts.state, request.committed) {
             (State::Ongoing, _) if request.connected < self.connected => {
-                Verdict::Refused(ErrorCode::ProducerFenced)
+                Verdict::Refused(STALE_CONNECTION)
             }
             (State::Ongoing, _) => Verdict::Ends,
             (State::PrepareCommit, true) | (State::PrepareAbort, false) => {
