@@ -451,6 +451,22 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_may_go_on() {
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(classic.end(false), ErrorCode::InvalidProducerEpoch);
     assert_eq!(settled(&mut reader).values, ["yes"]);
+    // With transaction version 1 the producer recovers by InitProducerId (KIP-360).
+    let request = InitProducerIdRequest {
+        transactional_id: Some("b"),
+        transaction_timeout_ms: 60_000,
+        producer_id: classic.producer,
+        producer_epoch: classic.epoch,
+    };
+    let code = patiently(|| {
+        let response = classic.client.ask(Api::InitProducerId, 4, &request);
+        let body = response.read::<InitProducerIdResponse>();
+        (classic.epoch, classic.sequence) = (body.producer_epoch, 0);
+        body.error_code
+    });
+    assert_eq!(code, ErrorCode::None);
+    assert_eq!((classic.send("again"), classic.end(true)), (ErrorCode::None, ErrorCode::None));
+    assert_eq!(settled(&mut reader).values, ["yes", "again"]);
 }
 
 /// Without an epoch for each transaction a request that was held up decides about another one (KAFKA-17754).

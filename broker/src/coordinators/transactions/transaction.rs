@@ -180,7 +180,7 @@ impl Transaction {
         }
         let is_late = self.facts.state == State::Ongoing;
         if is_late {
-            let next = self.fenced(now, fresh)?;
+            let next = self.aborted_recoverably(now, fresh)?;
             self.write(next, None, out);
         } else {
             self.complete(now, out);

@@ -137,6 +137,16 @@ impl Transaction {
         self.ended(now, (false, self.facts.version), true, fresh)
     }
 
+    /// Like [`Self::fenced`] when no other producer takes over: the current one may recover by
+    /// sending InitProducerId with its epoch (KIP-360).
+    pub(super) fn aborted_recoverably(
+        &self,
+        now: Now,
+        fresh: Option<i64>,
+    ) -> Result<Facts, NeedsId> {
+        Ok(Facts { last_epoch: self.facts.epoch, ..self.fenced(now, fresh)? })
+    }
+
     fn ended(
         &self,
         now: Now,

@@ -38,7 +38,11 @@ impl Transaction {
                 State::PrepareCommit | State::PrepareAbort => ErrorCode::ConcurrentTransactions,
                 State::Ongoing => {
                     // The client comes again, and finds it aborted.
-                    let next = self.fenced(now, fresh)?;
+                    let current = Producer { id: self.facts.producer, epoch: self.facts.epoch };
+                    let next = match request.known == Some(current) {
+                        true => self.aborted_recoverably(now, fresh)?,
+                        false => self.fenced(now, fresh)?,
+                    };
                     let told = (asker, Err(ErrorCode::ConcurrentTransactions));
                     self.write(next, Some(told), out);
                     return Ok(());
@@ -79,8 +83,10 @@ impl Transaction {
         let facts = &self.facts;
         let known = request.known.map(|it| it.epoch);
         let is_new = facts.epoch < 0;
-        let has_run_out =
-            facts.epoch >= EPOCH_LAST && known.is_none_or(|epoch| epoch == facts.epoch);
+        // An abort may have used the epoch that is reserved for fencing, which no client may get.
+        let is_current =
+            |epoch| epoch == facts.epoch || facts.epoch > EPOCH_LAST && epoch == facts.last_epoch;
+        let has_run_out = facts.epoch >= EPOCH_LAST && known.is_none_or(is_current);
         let mut next = Facts {
             state: State::Empty,
             places: BTreeSet::new(),
@@ -93,7 +99,7 @@ impl Transaction {
             next.producer = fresh.ok_or(NeedsId)?;
             next.previous = facts.producer;
             next.epoch = 0;
-            next.last_epoch = if known.is_some() { facts.epoch } else { -1 };
+            next.last_epoch = known.filter(|_| !is_new).unwrap_or(-1);
             return Ok(Some(next));
         }
         (next.epoch, next.last_epoch) = match known {

@@ -216,6 +216,7 @@ scenarios! {
     a_start_finishes_what_was_decided
     the_disk_refuses
     epochs_run_out
+    version_1_recovers_after_an_abort
 }
 
 /// An id in a state, whose producer is 7 in epoch 5.
