@@ -95,3 +95,13 @@ fn whoever_reads_too_much_is_held_back() {
     // At 1,000 bytes a second it owes 90 s, but its locks would end before.
     assert_eq!(one.held_back_ms, 10_000);
 }
+
+#[test]
+fn a_forbidden_renew_is_an_invalid_record_state() {
+    let (server, mut client) = begin(&[("share.renew.acknowledge.enable", "false")]);
+    produce(&mut client, 1);
+    let mut one = Member::join(&server, "one");
+    assert_eq!(one.wait_for_some(1), [(0, 0, 1)]);
+    assert_eq!(one.acknowledge(&[(0, 0, RENEW)]), ErrorCode::InvalidRecordState);
+    assert_eq!(one.acknowledge(&[(0, 0, ACCEPT)]), ErrorCode::None);
+}

@@ -134,7 +134,8 @@ impl Window {
             return Err(bad("An acknowledge type is not known."));
         }
         if !rules.renews && acknowledge_types.contains(&RENEW) {
-            return Err(bad("The group does not renew locks."));
+            let message = "The group does not renew locks.";
+            return Err(Wrong { code: ErrorCode::InvalidRecordState, message });
         }
         if *last < self.floor() {
             return Ok(());
