@@ -127,7 +127,35 @@ fn check(told: &StreamsTopology<'_>) -> Result<(), Refusal> {
             return Err(invalid("A copartition group names a topic that is not there."));
         }
     }
+    if has_unresolvable_cycle(&told.subtopologies) {
+        return Err(invalid("The repartition topics form a cycle without a partition count."));
+    }
     Ok(())
+}
+
+/// Whether the partition count of a repartition topic depends only on itself. As in Kafka, a cycle
+/// is valid if a source topic or a fixed partition count feeds it.
+fn has_unresolvable_cycle(parts: &[Subtopology<'_>]) -> bool {
+    let mut readers: BTreeMap<&str, Vec<&Subtopology<'_>>> = BTreeMap::new();
+    let mut resolved = BTreeSet::new();
+    for part in parts {
+        for topic in &part.repartition_source_topics {
+            readers.entry(topic.name).or_default().push(part);
+            resolved.extend((topic.partitions > 0).then_some(topic.name));
+        }
+    }
+    let mut ready: Vec<_> = parts.iter().filter(|part| !part.source_topics.is_empty()).collect();
+    ready.extend(resolved.iter().filter_map(|name| readers.remove(name)).flatten());
+    let mut visited = BTreeSet::new();
+    while let Some(part) = ready.pop() {
+        if visited.insert(part.subtopology_id) {
+            for &name in &part.repartition_sink_topics {
+                resolved.insert(name);
+                ready.extend(readers.remove(name).into_iter().flatten());
+            }
+        }
+    }
+    parts.iter().flat_map(|part| &part.repartition_sink_topics).any(|name| !resolved.contains(name))
 }
 
 /// A part of the application as it can be worked on.

@@ -105,7 +105,13 @@ fn what_contradicts_itself_is_refused() {
     circle.subtopologies[0].source_topics.clear();
     circle.subtopologies[0].repartition_source_topics = vec![topic("back")];
     circle.subtopologies[1].repartition_sink_topics = vec!["back"];
-    assert_eq!(said(circle, &[]), "IncorrectlyPartitionedTopics");
+    assert!(refused(circle.clone()));
+    // A fixed partition count or a source topic resolves the cycle.
+    let mut fixed = circle.clone();
+    fixed.subtopologies[0].repartition_source_topics[0].partitions = 2;
+    assert!(said(fixed, &[]).starts_with("0=2 1=2 "));
+    circle.subtopologies[0].source_topics = vec!["words"];
+    assert!(said(circle, &[("words", 3)]).starts_with("0=3 1=3 "));
 }
 
 #[test]
