@@ -11,7 +11,7 @@ use protocol::metadata::record::MemberKey;
 use protocol::native::kafka_call::{Answer, Call};
 use protocol::native::{Encoder, Frame, FrameError, produce};
 use protocol::reader::Reader;
-use protocol::wire::Wire;
+use protocol::wire::{Version, Wire};
 use protocol::{BrokerId, ErrorCode, TopicPartition};
 use runtime::Map;
 use runtime::sync::Semaphore;
@@ -26,6 +26,26 @@ const ANSWER_MAX: Duration = Duration::from_secs(15);
 pub(crate) const STILL_AWAITED: Duration = ANSWER_MAX.saturating_sub(Duration::from_secs(5));
 /// Calls of one kind to one broker that are under way at a time, shared out among the shards: their connections count for its limits.
 const CALLS_MAX: u64 = 64;
+
+/// The version in which each API is sent to other brokers.
+///
+/// These are fixed, not the newest that this build serves: during a rolling upgrade the receiver
+/// may run an older release. Send a newer version only from a format level on
+/// ([`protocol::formats`]) that implies that every broker serves it.
+const INTER_BROKER_VERSIONS: [(Api, i16); 7] = [
+    (Api::ListOffsets, 11),
+    (Api::AddPartitionsToTxn, 5),
+    (Api::WriteTxnMarkers, 2),
+    (Api::ReadShareGroupState, 0),
+    (Api::WriteShareGroupState, 1),
+    (Api::DeleteShareGroupState, 0),
+    (Api::DescribeShareGroupOffsets, 1),
+];
+
+fn inter_broker_version(api: Api) -> Option<Version> {
+    let (_, number) = INTER_BROKER_VERSIONS.iter().find(|(listed, _)| *listed == api)?;
+    api.version(*number)
+}
 
 /// Connects to a broker of the cluster.
 ///
@@ -108,7 +128,7 @@ impl Peers {
         request: &Q,
         read: impl for<'r> FnOnce(Q::Response<'r>) -> T,
     ) -> Result<T, ErrorCode> {
-        let version = Q::API.newest();
+        let version = inter_broker_version(Q::API).ok_or(ErrorCode::UnsupportedVersion)?;
         let mut body = Vec::new();
         request.encode(&mut body, version).map_err(|_too_long| ErrorCode::InvalidRequest)?;
         let call = Call { api: Q::API.key(), version: version.number };
@@ -190,5 +210,19 @@ impl Peers {
             Err(_) => pool.idle.borrow_mut().clear(),
         }
         answer.map_err(|error| failed(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inter_broker_versions_are_served_by_this_and_the_previous_release() {
+        // API key and newest version of the oldest release that can share a cluster with this one.
+        let previous = [(2, 11), (24, 5), (27, 2), (84, 0), (85, 1), (86, 0), (90, 1)];
+        let sent =
+            Api::ALL.iter().filter_map(|api| Some((api.key(), inter_broker_version(*api)?.number)));
+        assert_eq!(sent.collect::<Vec<_>>(), previous);
     }
 }
