@@ -21,6 +21,7 @@ mod frames;
 mod groups;
 mod health;
 mod logins;
+mod logs;
 mod lookup;
 mod members;
 mod native;

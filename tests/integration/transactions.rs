@@ -101,7 +101,7 @@ impl Producer {
         Self::over(server.connect(), id, dialect, timeout_ms)
     }
 
-    fn over(mut client: Client, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
+    pub(crate) fn over(mut client: Client, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
         find_coordinator(&mut client, id);
         let mut this = Self {
             client,

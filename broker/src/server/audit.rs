@@ -130,13 +130,13 @@ fn log_change(shard: &Shard, caller: &Caller, what: &str, Told { done, failed }:
         json!({ "principal": principal, "host": host, "api": what, "names": names, "dropped": dropped })
     };
     for told in done {
-        tracing::info!(target: "audit", %principal, %host, what, told, "changed");
+        tracing::info!(target: "audit", principal = principal.to_string(), %host, what, told, "changed");
         topic::note(shard, "changed", || fields(&told, 0));
     }
     let Some(told) = failed else { return };
     match shard.audit.refusals.admit(shard.world.now()) {
         Some(dropped) => {
-            tracing::info!(target: "audit", %principal, %host, what, told, dropped, "failed");
+            tracing::info!(target: "audit", principal = principal.to_string(), %host, what, told, dropped, "failed");
             topic::note(shard, "change-failed", || fields(&told, dropped));
         }
         None => shard.metrics.add(Count::AuditDropped, 1),

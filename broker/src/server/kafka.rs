@@ -324,7 +324,7 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
         }
         Err(error) => {
             let caller = connection.caller();
-            tracing::info!(peer = %connection.peer, user = %caller.principal, %error, "a request that is not served");
+            tracing::info!(peer = %connection.peer, user = caller.principal.to_string(), %error, "a request that is not served");
             Handled::Close("a request that is not served")
         }
     }

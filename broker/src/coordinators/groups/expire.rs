@@ -48,7 +48,7 @@ fn forget_old_offsets(home: &Home, shard: &Shard) {
         .filter(|(_, places)| !places.is_empty())
         .collect();
     for (id, places) in old {
-        tracing::info!(group = %id, offsets = places.len(), "removed expired offsets");
+        tracing::info!(group = ?id, offsets = places.len(), "removed expired offsets");
         forget(home, shard, &id, places, None);
     }
 }

@@ -238,19 +238,19 @@ async fn deliver(
                 // It is known here at once, or in a moment.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
                 Err(refusal) => {
-                    tracing::error!(queue = %name, %refusal, "no topic can be made for dead letters");
+                    tracing::error!(queue = ?name, refusal = refusal.to_string(), "no topic can be made for dead letters");
                     Err(refusal.code)
                 }
             },
             Err(NoQueue::Unfit(why)) => {
-                tracing::error!(group = %share.key.group, queue = %name, why, "there is no such dead-letter queue");
+                tracing::error!(group = ?share.key.group, queue = ?name, why, "there is no such dead-letter queue");
                 return Ok(Err(ErrorCode::InvalidTopicException));
             }
         };
         let is_away = written.is_err_and(ErrorCode::retriable);
         let is_overdue = is_away && (tries >= TRIES_MAX || share.queue_is_away.get());
         if !share.queue_is_away.replace(is_overdue) && is_overdue {
-            tracing::warn!(group = %share.key.group, queue = %name, "the dead-letter queue cannot be written to; letters wait while there is room");
+            tracing::warn!(group = ?share.key.group, queue = ?name, "the dead-letter queue cannot be written to; letters wait while there is room");
         }
         // Letters wait as long as there is room for them. When there is none, and patience has not helped, the group comes first.
         let is_urgent = |window: &Window| is_overdue && window.is_crowded();
@@ -359,12 +359,12 @@ impl Post<'_> {
                 return Ok(false);
             }
             Ok(()) if form == Form::WithoutValue => {
-                tracing::warn!(%group, %partition, offset, queue, "a dead letter lacks its value: it is beyond the queue's max.message.bytes, or cannot be read any more");
+                tracing::warn!(?group, %partition, offset, queue, "a dead letter lacks its value: it is beyond the queue's max.message.bytes, or cannot be read any more");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
             Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),
             Err(code) => {
-                tracing::error!(%group, %partition, offset, count, queue, %code, "records are given up without a copy");
+                tracing::error!(?group, %partition, offset, count, queue, %code, "records are given up without a copy");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
         }

@@ -271,7 +271,7 @@ impl SharePartition {
             match keeper::write(shard, &self.key, (epoch, self.state_epoch.get()), kept).await {
                 Ok(()) => self.written.set(changes),
                 Err(code) => {
-                    tracing::warn!(group = %self.key.group, partition = %self.key.partition, %code,
+                    tracing::warn!(group = ?self.key.group, partition = %self.key.partition, %code,
                         "the state of a share group cannot be written; it is read again");
                     *self.phase.borrow_mut() = Phase::Over(code);
                 }

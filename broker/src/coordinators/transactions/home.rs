@@ -181,7 +181,7 @@ impl Machine for TransactionsOf {
                 // It has what it needs.
                 Ok(fresh) => drop(home.tick(&there, &id, Some(fresh.get()))),
                 Err(refusal) => {
-                    tracing::warn!(%id, %refusal, "a transaction cannot be aborted yet");
+                    tracing::warn!(?id, %refusal, "a transaction cannot be aborted yet");
                     let _there = home.with(&there, &id, |it, _| it.put_off(now));
                 }
             }
@@ -303,7 +303,7 @@ impl Home {
         let now = Now::of(shard);
         let ticked = self.with(shard, id, |it, out| it.tick(now, fresh, out));
         if ticked.transpose()?.unwrap_or(false) {
-            tracing::info!(%id, "aborting a transaction that timed out");
+            tracing::info!(?id, "aborting a transaction that timed out");
             shard.metrics.add(Count::TransactionsTimedOut, 1);
         }
         Ok(())

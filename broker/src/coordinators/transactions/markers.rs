@@ -33,7 +33,7 @@ type Outcome = Result<(), ErrorCode>;
 pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, marks: Marks) {
     let producer = ProducerId::new(marks.producer.id).zip(ProducerEpoch::new(marks.producer.epoch));
     let Some((producer, epoch)) = producer else {
-        return tracing::error!(%id, "a transaction without a producer");
+        return tracing::error!(?id, "a transaction without a producer");
     };
     let end = TransactionEnd {
         producer,
@@ -67,7 +67,7 @@ pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, mark
         if again.is_empty() {
             return;
         }
-        tracing::debug!(%id, partitions = again.len(), "markers cannot be written yet; retrying");
+        tracing::debug!(?id, partitions = again.len(), "markers cannot be written yet; retrying");
         left = again;
         shard.world.sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
