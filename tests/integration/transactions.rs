@@ -32,6 +32,7 @@ use crate::fixture::{is_foreign, now_ms};
 use crate::share_groups::find_home;
 use crate::wire::{Client, Server};
 
+mod deleted_offsets;
 mod ends;
 mod limits;
 mod markers;

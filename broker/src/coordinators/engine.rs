@@ -23,7 +23,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
-use protocol::{ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
+use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition, mutation};
 use runtime::{Nanos, ShardId, TaskClass};
 
 use crate::partitions::partition::Partition;
@@ -57,6 +57,17 @@ impl Now {
     }
 }
 
+/// A record that was read from an internal topic.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StoredRecord<'a> {
+    /// Empty if the record has no key.
+    pub(crate) key: &'a [u8],
+    /// `None` for a tombstone.
+    pub(crate) value: Option<&'a [u8]>,
+    /// See [`writer::TOPIC_ID_HEADER`].
+    pub(crate) topic_id: Option<TopicId>,
+}
+
 /// All that one partition of an internal topic says, and what decides about it.
 ///
 /// Its methods borrow what they need inside, never across an await.
@@ -78,11 +89,12 @@ pub(crate) trait Machine: Sized + 'static {
 
     /// Applies one record. One that cannot be read is passed over, with an error in the log: it must not keep the others
     /// from their work.
-    fn replay(&self, key: &[u8], value: Option<&[u8]>, now: Now);
+    fn replay(&self, record: StoredRecord<'_>, now: Now);
 
     /// The same for a record that a producer wrote in a transaction: it counts if and when that is committed. Only machines
     /// whose partitions clients write to in this way are ever told.
-    fn replay_pending(&self, _producer: i64, key: &[u8], _value: Option<&[u8]>, _now: Now) {
+    fn replay_pending(&self, _producer: i64, record: StoredRecord<'_>, _now: Now) {
+        let key = record.key;
         tracing::error!(topic = Self::TOPIC, ?key, "a record of a transaction that cannot be here");
     }
 
@@ -164,9 +176,9 @@ impl<M: Machine> Home<M> {
             let end = Offset::new(self.partition.high_watermark()).unwrap_or_default();
             self.machine.clear();
             let replay = |found: Found<'_>, now| match found {
-                Found::Record(None, key, value) => self.machine.replay(key, value, now),
-                Found::Record(Some(producer), key, value) => {
-                    self.machine.replay_pending(producer, key, value, now);
+                Found::Record(None, record) => self.machine.replay(record, now),
+                Found::Record(Some(producer), record) => {
+                    self.machine.replay_pending(producer, record, now);
                 }
                 Found::End(producer, committed) => {
                     self.machine.replay_end(producer, committed, now);

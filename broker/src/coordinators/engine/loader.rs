@@ -1,21 +1,22 @@
 //! Reading a partition of an internal topic back, from its first record on.
 
-use protocol::Offset;
 use protocol::batch::builder::ControlMarker;
 use protocol::batch::compress::{decompress, output_limit};
 use protocol::batch::records::Records;
 use protocol::batch::{Compression, RawBatch};
+use protocol::{Offset, TopicId};
 use storage::{Log, ReadError, ReadLimit};
 
-use super::Now;
+use super::writer::TOPIC_ID_HEADER;
+use super::{Now, StoredRecord};
 use crate::shard::Shard;
 
 const READ_BYTES: usize = 1 << 20;
 
 /// What a partition holds.
 pub(super) enum Found<'a> {
-    /// A record: the producer in whose transaction it was written, if it was; its key, empty if it has none; its value.
-    Record(Option<i64>, &'a [u8], Option<&'a [u8]>),
+    /// A record: the producer in whose transaction it was written, if it was.
+    Record(Option<i64>, StoredRecord<'a>),
     /// The transaction of a producer has ended, and whether it was committed.
     End(i64, bool),
 }
@@ -76,7 +77,10 @@ pub(super) async fn load(
             };
             for record in records {
                 let record = record.map_err(|error| error.to_string())?;
-                replay(Found::Record(producer, record.key.unwrap_or_default(), record.value), now);
+                let header = record.headers.iter().find(|header| header.key == TOPIC_ID_HEADER);
+                let topic_id = header.and_then(|it| it.value?.try_into().ok()).map(TopicId::new);
+                let (key, value) = (record.key.unwrap_or_default(), record.value);
+                replay(Found::Record(producer, StoredRecord { key, value, topic_id }), now);
                 count += 1;
             }
             shard.world.turn_if_needed().await;

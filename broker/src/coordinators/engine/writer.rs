@@ -11,8 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
+use protocol::batch::records::Header;
 use protocol::wire::EncodeError;
-use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use runtime::sync::Notify;
 use storage::TransactionEnd;
 
@@ -30,6 +31,10 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 /// How long the other replicas may take, as in Kafka (`offsets.commit.timeout.ms`).
 const COMMIT_MS_MAX: i32 = 5_000;
 
+/// The record header with the id of the topic that a record's key names. Kafka's value format has
+/// a field for it only from version 4 on, which lag monitors such as Burrow cannot read.
+pub(crate) const TOPIC_ID_HEADER: &[u8] = b"topic.id";
+
 /// The key of a record: what it is about.
 pub(crate) trait Key {
     /// Writes its bytes.
@@ -45,6 +50,8 @@ pub(crate) struct Records {
     bytes: Vec<u8>,
     /// Where each key ends, and each value if there is one.
     ends: Vec<(usize, Option<usize>)>,
+    /// The records that have a [`TOPIC_ID_HEADER`], by ascending index.
+    topic_ids: Vec<(usize, TopicId)>,
 }
 
 impl Records {
@@ -76,6 +83,22 @@ impl Records {
     /// A name is longer than a record can carry.
     pub(crate) fn tombstone(&mut self, key: &impl Key) -> Result<(), EncodeError> {
         self.add(key, None::<fn(&mut Vec<u8>) -> Result<(), EncodeError>>)
+    }
+
+    /// Gives the record that was added last a [`TOPIC_ID_HEADER`].
+    pub(crate) fn set_topic_id(&mut self, id: TopicId) {
+        self.topic_ids.extend(self.ends.len().checked_sub(1).map(|last| (last, id)));
+    }
+
+    /// The [`TOPIC_ID_HEADER`] of the record at `index`, if it has one.
+    pub(crate) fn topic_id(&self, index: usize) -> Option<TopicId> {
+        let found = self.topic_ids.binary_search_by_key(&index, |(at, _)| *at).ok()?;
+        Some(self.topic_ids[found].1)
+    }
+
+    /// The size of keys, values and headers in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len() + self.topic_ids.len() * (TOPIC_ID_HEADER.len() + size_of::<TopicId>())
     }
 
     /// Whether there is nothing to write.
@@ -143,7 +166,7 @@ impl<T> Writer<T> {
         if self.waiting_bytes.get() > WAITING_BYTES_MAX {
             return Err((ErrorCode::CoordinatorNotAvailable, then));
         }
-        self.waiting_bytes.set(self.waiting_bytes.get() + records.bytes.len());
+        self.waiting_bytes.set(self.waiting_bytes.get() + records.size());
         self.waiting.borrow_mut().push_back(Entry { kind, records, then });
         self.changed.notify_all();
         Ok(())
@@ -194,7 +217,7 @@ impl<T> Writer<T> {
         while bytes < BATCH_BYTES
             && let Some(next) = waiting.front()
         {
-            let size = next.records.bytes.len();
+            let size = next.records.size();
             let joins = batch.first().is_none_or(|first| first.kind == next.kind);
             if !joins || !batch.is_empty() && size > ALONE_BYTES {
                 break;
@@ -225,8 +248,12 @@ async fn append<T>(
     }
     let now_ms = shard.world.wall_ms();
     let too_large = |_error| ErrorCode::UnknownServerError;
-    for (key, value) in entries.iter().flat_map(|entry| entry.records.each()) {
-        builder.append(Some(key), value, &[], now_ms).map_err(too_large)?;
+    for Entry { records, .. } in entries {
+        for (index, (key, value)) in records.each().enumerate() {
+            let id = records.topic_id(index).map(TopicId::get);
+            let header = id.as_ref().map(|id| Header { key: TOPIC_ID_HEADER, value: Some(id) });
+            builder.append(Some(key), value, header.as_slice(), now_ms).map_err(too_large)?;
+        }
     }
     let mut bytes = Vec::new();
     builder.build(&mut bytes).map_err(too_large)?;
@@ -277,7 +304,7 @@ mod tests {
     use super::*;
 
     fn records(bytes: usize) -> Records {
-        Records { bytes: vec![0; bytes], ends: vec![(bytes, None)] }
+        Records { bytes: vec![0; bytes], ends: vec![(bytes, None)], topic_ids: Vec::new() }
     }
 
     fn sizes(writer: &Writer<()>) -> Vec<Vec<usize>> {

@@ -10,7 +10,7 @@ use super::classic::State;
 use super::consumer;
 use super::home::{Done, Then};
 use super::home::{Group, Home, Kind};
-use super::offsets::{Committed, Place};
+use super::offsets::{Committed, Offsets, Place};
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
 
@@ -30,6 +30,10 @@ pub(super) async fn run(home: &Home, shard: &Rc<Shard>) {
         if now.since(checked) >= home.machine.settings.check_every {
             checked = now;
             forget_old_offsets(home, shard);
+            // A commit may have raced with the deletion of its topic, or a tombstone failed. Stale
+            // offsets of a recreated topic stay hidden: a tombstone could erase a newer commit.
+            let image = shard.view.image();
+            forget_where(home, shard, |topic, _| image.topic_id(topic).is_none());
         }
         remove_idle_groups(home, shard);
     }
@@ -181,19 +185,25 @@ fn take_back(id: &str, places: &[Place]) -> Records {
 
 /// A topic is gone: what was read of it counts for no other topic that may get its name.
 pub(super) fn forget_topic(home: &Home, shard: &Shard, name: &str) {
-    let read: Vec<(Rc<str>, Vec<Place>)> = home
-        .machine
-        .groups
-        .borrow()
-        .iter()
-        .map(|(id, group)| {
-            let places = group.offsets.places().map(|(place, _)| place);
-            (Rc::clone(id), places.filter(|(topic, _)| **topic == *name).collect::<Vec<_>>())
-        })
-        .filter(|(_, places)| !places.is_empty())
-        .collect();
-    for (id, places) in read {
-        forget(home, shard, &id, places, None);
+    forget_in_each_group(home, shard, |offsets| {
+        let mut places = offsets.matching(|topic, _| topic == name);
+        places.extend(offsets.pending_places().filter(|(topic, _)| **topic == *name).cloned());
+        places
+    });
+}
+
+/// Deletes the committed and pending offsets that match, given their topic's name.
+pub(super) fn forget_where(home: &Home, shard: &Shard, matches: impl Fn(&str, &Committed) -> bool) {
+    forget_in_each_group(home, shard, |offsets| offsets.matching(&matches));
+}
+
+fn forget_in_each_group(home: &Home, shard: &Shard, select: impl Fn(&Offsets) -> BTreeSet<Place>) {
+    let groups = home.machine.groups.borrow();
+    let selected = groups.iter().map(|(id, group)| (Rc::clone(id), select(&group.offsets)));
+    let selected: Vec<_> = selected.filter(|(_, places)| !places.is_empty()).collect();
+    drop(groups);
+    for (id, places) in selected {
+        forget(home, shard, &id, Vec::from_iter(places), None);
     }
 }
 
@@ -215,7 +225,14 @@ mod tests {
     }
 
     fn committed(commit_ms: i64, expire_ms: Option<i64>) -> Committed {
-        Committed { offset: 1, leader_epoch: -1, metadata: Box::from(""), commit_ms, expire_ms }
+        Committed {
+            offset: 1,
+            leader_epoch: -1,
+            metadata: Box::from(""),
+            commit_ms,
+            expire_ms,
+            topic_id: None,
+        }
     }
 
     /// A group as a record tells of it, in its state since day 3, with offsets of `t` and `u` from day 1 and day 5.

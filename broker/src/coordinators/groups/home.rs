@@ -25,7 +25,7 @@ use super::{expire, load, migration};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::engine::writer::Kind as Author;
 use crate::coordinators::engine::writer::{self, Records};
-use crate::coordinators::engine::{self, Homes, Machine, Now};
+use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
 use crate::shard::Shard;
 use crate::shard::quota::{self, Quota};
 
@@ -170,12 +170,12 @@ impl Machine for GroupsOf {
         self.in_transaction.borrow_mut().clear();
     }
 
-    fn replay(&self, key: &[u8], value: Option<&[u8]>, now: Now) {
-        load::apply(&mut self.groups.borrow_mut(), key, value, &self.settings, now);
+    fn replay(&self, record: StoredRecord<'_>, now: Now) {
+        load::apply(&mut self.groups.borrow_mut(), record, &self.settings, now);
     }
 
-    fn replay_pending(&self, producer: i64, key: &[u8], value: Option<&[u8]>, now: Now) {
-        let Some((group, place, committed)) = load::read_pending(key, value) else { return };
+    fn replay_pending(&self, producer: i64, record: StoredRecord<'_>, now: Now) {
+        let Some((group, place, committed)) = load::read_pending(record) else { return };
         self.set_pending(producer, &group, vec![(place, committed)], now);
     }
 
@@ -183,12 +183,16 @@ impl Machine for GroupsOf {
         self.end_pending(producer, committed);
     }
 
-    fn loaded(home: &Home, _shard: &Shard, now: Now) {
+    fn loaded(home: &Home, shard: &Shard, now: Now) {
         let mut groups = home.machine.groups.borrow_mut();
         load::finish(&mut groups, &home.machine.settings, now);
         for (id, group) in groups.iter_mut() {
             home.set_alarm(id, group);
         }
+        drop(groups);
+        // Topics may have been deleted, and created again, while no broker served this partition.
+        let image = shard.view.image();
+        expire::forget_where(home, shard, |topic, offset| offset.is_stale(image.topic_id(topic)));
     }
 
     fn settle(home: &Home, shard: &Shard, then: Then, outcome: Result<(), ErrorCode>) {

@@ -13,7 +13,7 @@ use super::settings::Settings;
 use super::share::ShareGroup;
 use super::streams::Streams;
 use super::{Group, classic};
-use crate::coordinators::engine::Now;
+use crate::coordinators::engine::{Now, StoredRecord};
 
 /// The groups of a partition, by their ids.
 pub(crate) type Groups = BTreeMap<Rc<str>, Group>;
@@ -45,8 +45,7 @@ pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
 /// Applies one record. One that cannot be read is passed over: it cannot keep the other groups from their work.
 pub(crate) fn apply(
     groups: &mut Groups,
-    key: &[u8],
-    value: Option<&[u8]>,
+    StoredRecord { key, value, topic_id }: StoredRecord<'_>,
     settings: &Settings,
     now: Now,
 ) {
@@ -63,7 +62,8 @@ pub(crate) fn apply(
             let committed = value.map(OffsetCommitValue::read).transpose();
             committed.map(|committed| {
                 let group = entry(groups, group, rules, now);
-                group.offsets.set(topic, partition, committed.as_ref().map(Committed::of));
+                let committed = committed.map(|value| Committed::of(&value, topic_id));
+                group.offsets.set(topic, partition, committed);
             })
         }
         GroupKey::Group { group } => value.map(GroupMetadataValue::read).transpose().map(|value| {
@@ -139,13 +139,12 @@ pub(crate) fn apply(
 /// Reads an offset that was written in a transaction: the group, the partition, and how far it was read. Nothing else is
 /// written like that.
 pub(crate) fn read_pending(
-    key: &[u8],
-    value: Option<&[u8]>,
+    StoredRecord { key, value, topic_id }: StoredRecord<'_>,
 ) -> Option<(Rc<str>, Place, Committed)> {
     let read = GroupKey::decode(key).and_then(|about| {
         let GroupKey::Offset { group, topic, partition } = about else { return Ok(None) };
         let value = value.map(OffsetCommitValue::read).transpose()?;
-        let committed = value.as_ref().map(Committed::of);
+        let committed = value.map(|value| Committed::of(&value, topic_id));
         Ok(committed.map(|committed| (Rc::from(group), (Rc::from(topic), partition), committed)))
     });
     match read {

@@ -2,9 +2,10 @@
 //!
 //! An offset is here once its record is on disk, so nobody is ever told of one that a crash could take back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use protocol::TopicId;
 use protocol::kafka::group_log::OffsetCommitValue;
 
 /// A committed offset.
@@ -16,6 +17,8 @@ pub(crate) struct Committed {
     pub(crate) commit_ms: i64,
     /// When to forget it, if an old client said so.
     pub(crate) expire_ms: Option<i64>,
+    /// The topic that had the name at the time of the commit. Older releases did not store it.
+    pub(crate) topic_id: Option<TopicId>,
 }
 
 /// A committed offset and its place among all that were written for the group: of two for a partition the later one counts,
@@ -28,14 +31,20 @@ struct Written {
 
 impl Committed {
     /// What a record says.
-    pub(crate) fn of(value: &OffsetCommitValue<'_>) -> Self {
+    pub(crate) fn of(value: &OffsetCommitValue<'_>, topic_id: Option<TopicId>) -> Self {
         Self {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
             metadata: Box::from(value.metadata),
             commit_ms: value.commit_timestamp,
             expire_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
+            topic_id,
         }
+    }
+
+    /// Whether its topic was deleted. `current` is the id of the topic that has the name now.
+    pub(crate) fn is_stale(&self, current: Option<TopicId>) -> bool {
+        current.is_none_or(|current| self.topic_id.is_some_and(|id| id != current))
     }
 
     /// What is written of it.
@@ -126,14 +135,20 @@ impl Offsets {
 
     /// Whether an open transaction may still change how far a partition was read.
     pub(crate) fn is_pending(&self, topic: &str, partition: i32) -> bool {
-        let mut pending =
-            self.pending.values().flat_map(BTreeMap::keys).chain(self.expected.keys());
-        pending.any(|(its_topic, index)| **its_topic == *topic && *index == partition)
+        self.pending_places().any(|(its_topic, index)| **its_topic == *topic && *index == partition)
     }
 
-    /// Every partition for which an open transaction has an offset.
+    /// Every partition for which an open transaction has an offset, written or not.
     pub(crate) fn pending_places(&self) -> impl Iterator<Item = &Place> {
-        self.pending.values().flat_map(BTreeMap::keys)
+        self.pending.values().flat_map(BTreeMap::keys).chain(self.expected.keys())
+    }
+
+    /// The partitions with a committed or pending offset that `matches`, given the topic's name.
+    pub(crate) fn matching(&self, matches: impl Fn(&str, &Committed) -> bool) -> BTreeSet<Place> {
+        let pending = self.pending.values().flatten();
+        let pending = pending.map(|(place, written)| (place.clone(), &written.committed));
+        let found = self.places().chain(pending).filter(|(place, it)| matches(&place.0, it));
+        found.map(|(place, _)| place).collect()
     }
 
     fn put(&mut self, topic: &str, partition: i32, committed: Option<Committed>) {

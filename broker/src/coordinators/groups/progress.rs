@@ -1,10 +1,11 @@
 //! What members and tools ask about offsets: to remember them, to tell them, to forget them.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use protocol::kafka::group_log::{GroupKey, GroupValue};
-use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
+use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use runtime::sync::oneshot;
 
 use super::classic::{Claim, State};
@@ -20,6 +21,7 @@ use crate::shard::Shard;
 #[derive(Debug, Clone)]
 pub(crate) struct TopicOffsets {
     pub(crate) topic: String,
+    pub(crate) topic_id: TopicId,
     pub(crate) partitions: Vec<(i32, i64, i32, String)>,
 }
 
@@ -85,17 +87,25 @@ fn queue(
     let expire_ms = commit.retention_ms.and_then(|kept_ms| commit_ms.checked_add(kept_ms));
     let mut lines = Records::default();
     let mut changes = Vec::new();
-    for TopicOffsets { topic, partitions } in commit.topics {
+    for TopicOffsets { topic, topic_id, partitions } in commit.topics {
         let topic: Rc<str> = Rc::from(topic);
         for (partition, offset, leader_epoch, metadata) in partitions {
             let metadata = metadata.into_boxed_str();
-            let one = Committed { offset, leader_epoch, metadata, commit_ms, expire_ms };
+            let one = Committed {
+                offset,
+                leader_epoch,
+                metadata,
+                commit_ms,
+                expire_ms,
+                topic_id: Some(topic_id),
+            };
             let about = GroupKey::Offset { group: id, topic: &topic, partition };
             let record = one.record();
             let version = record.version();
             lines
                 .add(&about, Some(|into: &mut Vec<u8>| record.write_in(version, into)))
                 .map_err(|_too_long| ErrorCode::InvalidCommitOffsetSize)?;
+            lines.set_topic_id(topic_id);
             changes.push(((Rc::clone(&topic), partition), one));
         }
     }
@@ -210,7 +220,8 @@ pub(crate) type Fetched = Vec<(String, Vec<Found>)>;
 /// The group cannot be asked.
 pub(crate) async fn fetch(shard: &Rc<Shard>, fetch: Fetch) -> Result<Fetched, ErrorCode> {
     let group = fetch.group.clone();
-    at_home(shard, &group, move |_there, home: Rc<Home>| async move {
+    at_home(shard, &group, move |there, home: Rc<Home>| async move {
+        let image = there.view.image();
         let groups = home.machine.groups.borrow();
         let group = groups.get(fetch.group.as_str());
         match (group.map(|group| &group.kind), &fetch.member) {
@@ -234,9 +245,10 @@ pub(crate) async fn fetch(shard: &Rc<Shard>, fetch: Fetch) -> Result<Fetched, Er
             Some(topics) => topics
                 .into_iter()
                 .map(|(topic, partitions)| {
+                    let current = image.topic_id(&topic);
                     let one = |index: i32| {
                         let found = offsets.and_then(|offsets| offsets.get(&topic, index));
-                        told(&topic, index, found)
+                        told(&topic, index, found.filter(|it| !it.is_stale(current)))
                     };
                     let found = partitions.into_iter().map(one).collect();
                     (topic, found)
@@ -247,8 +259,11 @@ pub(crate) async fn fetch(shard: &Rc<Shard>, fetch: Fetch) -> Result<Fetched, Er
                 .flat_map(Offsets::all)
                 .map(|(topic, partitions)| {
                     let one = |(index, one): (&i32, &Committed)| told(topic, *index, Some(one));
-                    (topic.as_ref().to_owned(), partitions.iter().map(one).collect())
+                    let current = image.topic_id(topic);
+                    let valid = partitions.iter().filter(|(_, it)| !it.is_stale(current));
+                    (topic.as_ref().to_owned(), valid.map(one).collect::<Vec<_>>())
                 })
+                .filter(|(_, found)| !found.is_empty())
                 .collect(),
         })
     })
@@ -274,6 +289,7 @@ pub(crate) async fn delete_offsets(
         {
             let groups = home.machine.groups.borrow();
             let group = groups.get(id.as_str()).ok_or(ErrorCode::GroupIdNotFound)?;
+            let pending: BTreeSet<_> = group.offsets.pending_places().collect();
             for (topic, partitions) in &topics {
                 let in_use = match &group.kind {
                     Kind::Consumer(consumer) => consumer.is_subscribed(topic),
@@ -293,9 +309,10 @@ pub(crate) async fn delete_offsets(
                     ErrorCode::None
                 });
                 let topic: Rc<str> = Rc::from(topic.as_str());
-                let known = partitions
-                    .iter()
-                    .filter(|index| !in_use && group.offsets.get(&topic, **index).is_some());
+                let known = partitions.iter().filter(|index| {
+                    let is_pending = || pending.contains(&(Rc::clone(&topic), **index));
+                    !in_use && (group.offsets.get(&topic, **index).is_some() || is_pending())
+                });
                 places.extend(known.map(|index| (Rc::clone(&topic), *index)));
             }
         }

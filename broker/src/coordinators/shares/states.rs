@@ -19,7 +19,7 @@ use runtime::sync::{OneReceiver, OneSender, oneshot};
 
 use super::window::Kept;
 use crate::coordinators::engine::writer::{self, Records};
-use crate::coordinators::engine::{self, Homes, Machine, Now};
+use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
 use crate::shard::Shard;
 
 /// The topic that holds the states.
@@ -102,7 +102,7 @@ impl Machine for StatesOf {
         self.states.borrow_mut().clear();
     }
 
-    fn replay(&self, key: &[u8], value: Option<&[u8]>, _now: Now) {
+    fn replay(&self, StoredRecord { key, value, .. }: StoredRecord<'_>, _now: Now) {
         let read = ShareKey::decode(key)
             .and_then(|key| Ok(key.zip(Some(value.map(ShareSnapshotValue::read).transpose()?))));
         let (key, value) = match read {

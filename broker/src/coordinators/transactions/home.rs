@@ -22,7 +22,7 @@ use super::settings::Settings;
 use super::transaction::{Action, Answer, Asker, Facts, Marks, NeedsId, Producer, Transaction};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::engine::writer::{self, Records};
-use crate::coordinators::engine::{self, Homes, Machine, Now};
+use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
@@ -121,7 +121,7 @@ impl Machine for TransactionsOf {
         self.ids.borrow_mut().clear();
     }
 
-    fn replay(&self, key: &[u8], value: Option<&[u8]>, _now: Now) {
+    fn replay(&self, StoredRecord { key, value, .. }: StoredRecord<'_>, _now: Now) {
         let id = match transaction_log::read_key(key) {
             Ok(Some(id)) => id,
             Ok(None) => return,

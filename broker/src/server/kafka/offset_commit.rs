@@ -76,7 +76,11 @@ async fn commit(request: Request, rights: Rights) -> Answer {
         if let Some(known) = known
             && !partitions.is_empty()
         {
-            topics.push(TopicOffsets { topic: known.name.as_ref().to_owned(), partitions });
+            topics.push(TopicOffsets {
+                topic: known.name.as_ref().to_owned(),
+                topic_id: known.id,
+                partitions,
+            });
         }
     }
     let commit = Commit {

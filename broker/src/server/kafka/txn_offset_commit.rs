@@ -93,7 +93,11 @@ fn sort(
             }
         }
         if let Some(known) = known.filter(|_| !partitions.is_empty()) {
-            topics.push(TopicOffsets { topic: known.name.as_ref().to_owned(), partitions });
+            topics.push(TopicOffsets {
+                topic: known.name.as_ref().to_owned(),
+                topic_id: known.id,
+                partitions,
+            });
         }
     }
     (codes, topics)
