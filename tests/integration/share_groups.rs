@@ -26,6 +26,7 @@ use protocol::{ErrorCode, TopicId};
 use crate::fixture::{is_foreign, now_ms};
 use crate::wire::{Asked, Client, Server, batch};
 
+mod added_partitions;
 mod apart;
 mod beneath;
 mod commands;
@@ -66,7 +67,12 @@ fn produce(client: &mut Client, records: usize) {
 
 /// Writes a batch to `t`.
 fn write(client: &mut Client, bytes: &[u8]) {
-    let partition = PartitionProduceData { index: 0, records: Some(bytes) };
+    write_to(client, 0, bytes);
+}
+
+/// Writes a batch to this partition of `t`.
+fn write_to(client: &mut Client, index: i32, bytes: &[u8]) {
+    let partition = PartitionProduceData { index, records: Some(bytes) };
     let topic =
         TopicProduceData { name: "t", partition_data: vec![partition], ..Default::default() };
     let request = ProduceRequest {
@@ -97,6 +103,9 @@ struct Member {
     client: Client,
     id: String,
     topic: TopicId,
+    /// The partition that it fetches from.
+    partition: i32,
+    min_bytes: i32,
     /// The number of its next request.
     epoch: i32,
     wait_ms: i32,
@@ -125,6 +134,8 @@ impl Member {
             client,
             id: id.to_owned(),
             topic,
+            partition: 0,
+            min_bytes: 1,
             epoch: 0,
             wait_ms: 0,
             exactly: false,
@@ -141,6 +152,7 @@ impl Member {
     /// The same without waiting for the answer.
     fn ask(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Asked {
         let partition = ShareFetchPartition {
+            partition_index: self.partition,
             acknowledgement_batches: batches(acks),
             ..ShareFetchPartition::default()
         };
@@ -151,7 +163,7 @@ impl Member {
             member_id: Some(&self.id),
             share_session_epoch: self.epoch,
             max_wait_ms: self.wait_ms,
-            min_bytes: 1,
+            min_bytes: self.min_bytes,
             max_records: records,
             batch_size: records,
             share_acquire_mode: i8::from(self.exactly),

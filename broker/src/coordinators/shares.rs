@@ -286,6 +286,28 @@ pub(crate) async fn set_start(
     keeper::write(shard, &key, (BY_HAND, 0), Kept { start, batches: Vec::new() }).await
 }
 
+/// Starts a group at offset 0 in a partition, unless it has a start offset there already.
+///
+/// # Errors
+/// The share coordinator is unavailable, or the state changed concurrently.
+pub(crate) async fn initialize(
+    shard: &Rc<Shard>,
+    group: &str,
+    partition: TopicPartition,
+) -> Result<(), ErrorCode> {
+    // With the lowest leader epoch this is fenced by every other writer and fences none.
+    const FIRST_LEADER_EPOCH: i32 = 0;
+    let key = Key { group: Arc::from(group), partition };
+    match keeper::read(shard, &key, FIRST_LEADER_EPOCH).await {
+        Ok((None, state_epoch)) => {
+            let state = Kept { start: 0, batches: Vec::new() };
+            keeper::write(shard, &key, (FIRST_LEADER_EPOCH, state_epoch), state).await
+        }
+        Ok((Some(_), _)) | Err(ErrorCode::FencedLeaderEpoch) => Ok(()),
+        Err(code) => Err(code),
+    }
+}
+
 /// The leader epoch of those who do not lead the partition.
 const BY_HAND: i32 = -1;
 

@@ -37,7 +37,7 @@ pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
     Ok((partition.start_offset, partition.lag))
 }
 
-fn go_on_from(client: &mut Client, start_offset: i64) -> ErrorCode {
+pub(super) fn go_on_from(client: &mut Client, start_offset: i64) -> ErrorCode {
     let partitions = vec![AlterSharePartition { partition_index: 0, start_offset }];
     let topics = vec![AlterShareTopic { topic_name: "t", partitions }];
     let request = AlterShareGroupOffsetsRequest { group_id: "g", topics };
@@ -49,7 +49,7 @@ fn go_on_from(client: &mut Client, start_offset: i64) -> ErrorCode {
     }
 }
 
-fn forget(client: &mut Client) -> ErrorCode {
+pub(super) fn forget(client: &mut Client) -> ErrorCode {
     let topics = vec![DeleteShareTopic { topic_name: "t" }];
     let request = DeleteShareGroupOffsetsRequest { group_id: "g", topics };
     let answer = client.ask(Api::DeleteShareGroupOffsets, 0, &request);

@@ -6,6 +6,7 @@
 //! exists, and of which topics it has read.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -77,10 +78,12 @@ pub(crate) struct ShareGroup {
     epoch: i32,
     members: BTreeMap<Rc<str>, Member>,
     joined: u64,
-    /// The version of the metadata for which the partitions were shared out.
+    /// The version of the metadata for which all partitions were shared out.
     seen: Option<i64>,
     /// The topics of which the group has read, and how many partitions they had.
     read: BTreeMap<TopicId, (Rc<str>, u32)>,
+    /// Whether the start offsets of added partitions are being written.
+    is_initializing: bool,
     /// What is known above is not written yet.
     unwritten: bool,
     /// Writes so far.
@@ -88,6 +91,37 @@ pub(crate) struct ShareGroup {
     /// Answers that wait for a write.
     waiting: Vec<(u64, Asker, Told)>,
     wake_at: Nanos,
+}
+
+/// The topics without their added partitions: a member must not fetch from one before its start
+/// offset is written, or the leader would apply `share.auto.offset.reset`.
+struct AssignableTopics<'a> {
+    topics: &'a dyn Topics,
+    read: &'a BTreeMap<TopicId, (Rc<str>, u32)>,
+}
+
+impl Topics for AssignableTopics<'_> {
+    fn version(&self) -> i64 {
+        self.topics.version()
+    }
+
+    fn find(&self, name: &str) -> Option<(TopicId, u32)> {
+        let (id, partitions) = self.topics.find(name)?;
+        Some((id, self.read.get(&id).map_or(partitions, |(_, known)| partitions.min(*known))))
+    }
+
+    fn name(&self, id: TopicId) -> Option<Rc<str>> {
+        self.topics.name(id)
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(&Rc<str>)) {
+        self.topics.each(visit);
+    }
+}
+
+fn partitions_of(topic: TopicId, indexes: Range<u32>) -> impl Iterator<Item = TopicPartition> {
+    let indexes = indexes.filter_map(|index| PartitionIndex::new(i32::try_from(index).ok()?));
+    indexes.map(move |index| TopicPartition { topic, index })
 }
 
 impl ShareGroup {
@@ -100,6 +134,7 @@ impl ShareGroup {
             joined: 0,
             seen: None,
             read: BTreeMap::new(),
+            is_initializing: false,
             unwritten: true,
             writes: 0,
             waiting: Vec::new(),
@@ -212,11 +247,12 @@ impl ShareGroup {
 
     /// Works out who reads what; a new epoch begins if that changes anything.
     fn share_out(&mut self, topics: &dyn Topics) {
-        self.seen = Some(topics.version());
+        self.seen = self.added_partitions(topics).is_empty().then(|| topics.version());
+        let assignable = AssignableTopics { topics, read: &self.read };
         let mut members: Vec<(&Rc<str>, &mut Member)> = self.members.iter_mut().collect();
         members.sort_by_key(|(_, member)| member.joined);
         let names = members.iter().map(|(_, member)| member.names.as_slice());
-        let mut shares = assign::assign(&names.collect::<Vec<_>>(), topics).into_iter();
+        let mut shares = assign::assign(&names.collect::<Vec<_>>(), &assignable).into_iter();
         let mut changed = members.is_empty();
         for (_, member) in members {
             let share = shares.next().unwrap_or_default();
@@ -227,8 +263,10 @@ impl ShareGroup {
         let wanted = self.members.values().flat_map(|member| &member.names);
         for name in wanted {
             if let Some((id, partitions)) = topics.find(name)
-                && self.read.get(&id).is_none_or(|(_, known)| *known < partitions)
+                && !self.read.contains_key(&id)
             {
+                // A deleted topic of the same name would stay in the group's record for ever.
+                self.read.retain(|_, (known, _)| known != name);
                 self.read.insert(id, (Rc::clone(name), partitions));
                 self.unwritten = true;
             }
@@ -301,20 +339,56 @@ impl ShareGroup {
 
     /// The partitions of which the group has read.
     pub(crate) fn places(&self) -> Vec<TopicPartition> {
-        let all = self.read.iter().flat_map(|(topic, (_, partitions))| {
-            let indexes = (0..*partitions).filter_map(|index| i32::try_from(index).ok());
-            let indexes = indexes.filter_map(PartitionIndex::new);
-            indexes.map(|index| TopicPartition { topic: *topic, index })
+        self.read.iter().flat_map(|(topic, (_, known))| partitions_of(*topic, 0..*known)).collect()
+    }
+
+    /// Partitions of the group's topics that it has not initialized, in ascending order. They start
+    /// at offset 0, whatever `share.auto.offset.reset` says (KAFKA-20742).
+    pub(crate) fn added_partitions(&self, topics: &dyn Topics) -> Vec<TopicPartition> {
+        let added = self.read.iter().filter_map(|(topic, (name, known))| {
+            let (_, partitions) = topics.find(name).filter(|(id, _)| id == topic)?;
+            Some(partitions_of(*topic, *known..partitions))
         });
-        all.collect()
+        added.flatten().collect()
+    }
+
+    /// The added partitions whose start offsets the caller must write; empty while another caller
+    /// does that. Unless it is empty, [`Self::end_initializing`] must follow.
+    pub(crate) fn begin_initializing(&mut self, topics: &dyn Topics) -> Vec<TopicPartition> {
+        if self.is_initializing || self.seen == Some(topics.version()) {
+            return Vec::new();
+        }
+        let added = self.added_partitions(topics);
+        self.is_initializing = !added.is_empty();
+        added
+    }
+
+    /// These partitions, in ascending order, have start offsets. The next heartbeat assigns them
+    /// and retries the others.
+    pub(crate) fn end_initializing(&mut self, initialized: &[TopicPartition]) {
+        (self.is_initializing, self.seen) = (false, None);
+        for partition in initialized {
+            if let Some((_, known)) = self.read.get_mut(&partition.topic)
+                && i64::from(*known) == i64::from(partition.index.get())
+            {
+                *known += 1;
+                self.unwritten = true;
+            }
+        }
     }
 
     /// The group has read of these topics as well, or has never read of one.
     pub(crate) fn set_read(&mut self, id: TopicId, topic: Option<(Rc<str>, u32)>) -> Records {
         match topic {
-            Some(topic) => self.read.insert(id, topic),
-            None => self.read.remove(&id),
-        };
+            // Partitions that were added to a known topic still need their start offsets.
+            Some(topic) => {
+                self.read.entry(id).or_insert(topic);
+            }
+            None => {
+                self.read.remove(&id);
+            }
+        }
+        self.seen = None;
         self.lines()
     }
 

@@ -6,13 +6,15 @@ use std::time::Duration;
 use protocol::metadata::config::{Layers, group_key};
 use protocol::metadata::{Image, Resource};
 use protocol::{ErrorCode, TopicPartition};
-use runtime::sync::oneshot;
+use runtime::TaskClass;
+use runtime::sync::{OneReceiver, oneshot};
 
 use super::consumer::{Refusal, Told};
 use super::home::{Home, Kind, Then};
 use super::share::{ShareBeat, ShareGroup, SharePerson};
 use super::{Group, find_or_make};
 use crate::coordinators::engine::at_home;
+use crate::coordinators::shares;
 use crate::shard::Shard;
 
 /// A heartbeat, as it travels between shards. What is `None` has not changed.
@@ -32,8 +34,21 @@ pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: ShareHeartbeat) -> Tol
     let group = request.group.clone();
     let told = at_home(shard, &group, move |there, home: Rc<Home>| {
         // Here, not in the future: heartbeats keep the order in which they came.
-        let asked = ask(&there, &home, request);
+        let asked = match initialize_added(&there, &home, &request.group) {
+            None => Ok(ask(&there, &home, request)),
+            Some(initialized) => Err((initialized, request)),
+        };
         async move {
+            let asked = match asked {
+                Ok(asked) => asked,
+                Err((initialized, request)) => {
+                    // After a timeout a later heartbeat assigns the added partitions.
+                    let timeout = there.shares.settings.write_timeout;
+                    let _in_time = there.world.timeout(timeout, initialized).await;
+                    home.check_serving()?;
+                    ask(&there, &home, request)
+                }
+            };
             match asked {
                 Ok(answer) => answer.await.map_err(|_closed| ErrorCode::NotCoordinator),
                 Err(refusal) => Ok(Told::refused(refusal)),
@@ -43,11 +58,34 @@ pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: ShareHeartbeat) -> Tol
     told.await.unwrap_or_else(|code| Told::refused(code.into()))
 }
 
-fn ask(
-    shard: &Shard,
-    home: &Home,
-    request: ShareHeartbeat,
-) -> Result<runtime::sync::OneReceiver<Told>, Refusal> {
+/// Starts writing the start offsets of partitions that were added to the group's topics, if there
+/// are any. The receiver completes when that has ended.
+fn initialize_added(shard: &Rc<Shard>, home: &Rc<Home>, group: &str) -> Option<OneReceiver<()>> {
+    let image = shard.view.image();
+    let added =
+        home.with_share(shard, group, |share, _, _| share.begin_initializing(image.as_ref()));
+    let mut added = added.ok().filter(|added| !added.is_empty())?;
+    let (done, initialized) = oneshot();
+    let (there, home, group) = (Rc::clone(shard), Rc::clone(home), group.to_owned());
+    shard.world.spawn(TaskClass::Serve, async move {
+        let mut count = 0;
+        for partition in &added {
+            if let Err(code) = shares::initialize(&there, &group, *partition).await {
+                tracing::warn!(group, %partition, %code,
+                    "cannot write the start offset of an added partition; it is not assigned yet");
+                break;
+            }
+            count += 1;
+        }
+        added.truncate(count);
+        let _deleted =
+            home.with_share(&there, &group, |share, _, _| share.end_initializing(&added));
+        let _timed_out = done.send(());
+    });
+    Some(initialized)
+}
+
+fn ask(shard: &Shard, home: &Home, request: ShareHeartbeat) -> Result<OneReceiver<Told>, Refusal> {
     let group = request.group.clone();
     if request.epoch == 0 {
         make_share(shard, home, &group)?;
@@ -114,6 +152,8 @@ pub(crate) struct DescribedShare {
     pub(crate) members: Vec<SharePerson>,
     /// The partitions of which it has read.
     pub(crate) places: Vec<TopicPartition>,
+    /// Those of them, in ascending order, that start at offset 0 and may have no state yet.
+    pub(crate) added: Vec<TopicPartition>,
 }
 
 /// One share group's state and members.
@@ -122,11 +162,13 @@ pub(crate) struct DescribedShare {
 /// It is not there, is of another kind, or cannot be asked.
 pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<DescribedShare, ErrorCode> {
     let id = group.to_owned();
-    at_home(shard, group, move |_there, home: Rc<Home>| async move {
+    at_home(shard, group, move |there, home: Rc<Home>| async move {
         match home.machine.groups.borrow().get(id.as_str()).map(|group| &group.kind) {
             Some(Kind::Share(share)) => {
                 let (epoch, members) = share.describe();
-                Ok(DescribedShare { state: share.state(), epoch, members, places: share.places() })
+                let added = share.added_partitions(there.view.image().as_ref());
+                let places = [share.places(), added.clone()].concat();
+                Ok(DescribedShare { state: share.state(), epoch, members, places, added })
             }
             Some(Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_)) | None => {
                 Err(ErrorCode::GroupIdNotFound)

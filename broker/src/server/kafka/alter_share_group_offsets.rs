@@ -1,6 +1,8 @@
 //! AlterShareGroupOffsets (key 91), version 0: a share group without members goes on from other offsets. One that is not there is
 //! made, so that it begins where it shall.
 
+use std::collections::BTreeSet;
+
 use protocol::ErrorCode;
 use protocol::kafka::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredSharePartition,
@@ -24,7 +26,12 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let noted = body.topics.iter().filter(|it| !refused.contains(it.topic_name));
     let noted = noted.filter_map(|topic| {
         let known = image.topic_by_name(topic.topic_name)?;
-        let partitions = u32::try_from(known.partitions.len()).ok()?;
+        let valid = topic.partitions.iter().filter(|it| it.start_offset >= 0);
+        let valid = valid.filter_map(|it| usize::try_from(it.partition_index).ok());
+        let valid: BTreeSet<usize> = valid.filter(|it| *it < known.partitions.len()).collect();
+        valid.first()?;
+        // As in Kafka, partitions that the request leaves out start at 0, like added ones.
+        let partitions = u32::try_from((0..).take_while(|it| valid.contains(it)).count()).ok()?;
         Some((known.id, Some((topic.topic_name.to_owned(), partitions))))
     });
     let allowed = match rights.may(Operation::Read, ResourceType::Group, group) {

@@ -17,7 +17,7 @@ use protocol::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 
 use super::{Broken, Request, list_offsets};
 use crate::coordinators::groups;
-use crate::coordinators::shares::{self, Work};
+use crate::coordinators::shares::{self, Kept, Work};
 use crate::partitions::answer::Answer;
 use crate::partitions::scatter;
 use crate::server::rights::Rights;
@@ -62,10 +62,10 @@ async fn describe<'a>(
         true => groups::describe_share(shard, group_id).await,
         false => Err(ErrorCode::GroupAuthorizationFailed),
     };
-    let known = match known {
-        Ok(known) => known.places,
+    let (known, added) = match known {
+        Ok(known) => (known.places, known.added),
         // As in Kafka, a group that is not there has read nothing.
-        Err(ErrorCode::GroupIdNotFound) => Vec::new(),
+        Err(ErrorCode::GroupIdNotFound) => (Vec::new(), Vec::new()),
         Err(error_code) => {
             return ShareOffsetsGroupResponse {
                 group_id,
@@ -98,7 +98,9 @@ async fn describe<'a>(
         for partition_index in indexes {
             let progress = match scatter::find(image, topic_name, partition_index) {
                 _ if refused.contains(topic_name) => Err(ErrorCode::TopicAuthorizationFailed),
-                Some(id) => progress(shard, image, group_id, id).await,
+                Some(id) => {
+                    progress(shard, image, group_id, id, added.binary_search(&id).is_ok()).await
+                }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             partitions.push(match progress {
@@ -128,9 +130,12 @@ async fn progress(
     image: &Image,
     group: &str,
     id: TopicPartition,
+    is_added: bool,
 ) -> Result<Progress, ErrorCode> {
     let leader_epoch = image.partition(id.topic, id.index).map_or(0, |it| it.leader_epoch.get());
-    let Some(kept) = shares::read(shard, group, id).await? else {
+    // An added partition has a lag before any member has initialized it.
+    let initial = is_added.then(|| Kept { start: 0, batches: Vec::new() });
+    let Some(kept) = shares::read(shard, group, id).await?.or(initial) else {
         // It has never read of it.
         return Ok(Progress { start: -1, lag: -1, leader_epoch });
     };

@@ -145,3 +145,30 @@ fn a_restart_knows_the_group_and_its_topics() {
     assert_eq!(restored.epoch, 1);
     assert!(!restored.unwritten && restored.is_idle());
 }
+
+#[test]
+fn an_added_partition_is_assigned_only_after_its_start_offset_is_written() {
+    let mut stage = Stage::new(vec![("t", 1)]);
+    assert_eq!(stage.beat("a", 0, Some(&["t"])), "1 1/0");
+    stage.topics = Known(vec![("t", 3), ("other", 1)]);
+    assert_eq!(stage.beat("a", 1, None), "1 -");
+    let added = stage.group.begin_initializing(&stage.topics);
+    assert_eq!(added.len(), 2);
+    assert_eq!(stage.group.begin_initializing(&stage.topics), [], "one attempt at a time");
+    // The second write fails and is retried.
+    stage.group.end_initializing(&added[..1]);
+    assert_eq!(stage.beat("a", 1, None), "2 1/0 1/1");
+    assert_eq!(stage.group.begin_initializing(&stage.topics), added[1..]);
+    stage.group.end_initializing(&added[1..]);
+    assert_eq!(stage.beat("a", 2, None), "3 1/0 1/1 1/2");
+}
+
+#[test]
+fn a_recreated_topic_replaces_the_deleted_one_and_has_no_added_partitions() {
+    let mut stage = Stage::new(vec![("t", 1)]);
+    stage.beat("a", 0, Some(&["t"]));
+    stage.topics = Known(vec![("other", 1), ("t", 2)]);
+    assert_eq!(stage.group.begin_initializing(&stage.topics), []);
+    assert_eq!(stage.beat("a", 1, None), "2 2/0 2/1");
+    assert_eq!(stage.group.places().len(), 2);
+}
