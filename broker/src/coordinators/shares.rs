@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
+use runtime::sync::Semaphore;
 use runtime::{ShardId, TaskClass};
 
 use crate::config::BrokerConfig;
@@ -71,6 +72,8 @@ pub(crate) struct Shares {
     timers: Timers<Key>,
     /// What groups have settled, in this version of the metadata.
     group_settings: RefCell<Known>,
+    /// Bytes of responses that wait for a slow share coordinator instead of holding fetch memory.
+    stalled_memory: Semaphore,
     /// Whether anybody waits for the timers.
     runs: Cell<bool>,
 }
@@ -85,6 +88,7 @@ impl Shares {
             sessions: RefCell::default(),
             timers: Timers::default(),
             group_settings: RefCell::default(),
+            stalled_memory: Semaphore::new(config.limits.fetch_memory_bytes),
             runs: Cell::new(false),
         }
     }

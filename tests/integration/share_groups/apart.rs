@@ -30,7 +30,12 @@ fn two(name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
 
 /// The same with so many brokers.
 fn of(brokers: u8, name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
-    let cluster = start_cluster(name, brokers, SETTINGS)?;
+    configured(brokers, name, away, "")
+}
+
+/// The same with more lines of configuration.
+fn configured(brokers: u8, name: &str, away: &str, more: &str) -> Option<(Cluster, [Client; 2])> {
+    let cluster = start_cluster(name, brokers, &format!("{SETTINGS}{more}"))?;
     let mut clients = [0, 1].map(|at| Client::connect(cluster.brokers[at].plan.kafka));
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(clients[0].create("t", 1, &[]), ErrorCode::None);
@@ -360,6 +365,33 @@ fn another_leader_hands_out_what_was_not_finished_and_nothing_else() {
         .flat_map(|&(first, last, count)| (first..=last).map(move |at| (at, count)))
         .collect();
     assert!(matches!(again[..], [(2, 1 | 2), (3, 2), (9, 1 | 2)]), "{again:?}");
+    cluster.brokers[1].start().unwrap();
+    end_cluster(cluster);
+}
+
+#[test]
+fn an_outage_of_the_share_coordinator_does_not_stall_other_consumers() {
+    // Every fetch needs all fetch memory, and share fetches outwait the consumer's timeout.
+    let more = "\"share.coordinator.write.timeout.ms\" = 60000\n\
+                [limits]\nfetch-memory-bytes = 65536\n";
+    let Some((mut cluster, [mut client, _])) = configured(2, "state-outage", STATES, more) else {
+        return;
+    };
+    let plan = cluster.brokers[0].plan.clone();
+    let mut old = with_three_records(&cluster, &mut client, &[]);
+    let mut new = Member::with(Client::connect(plan.kafka), "new");
+    produce(&mut client, 3);
+    cluster.brokers[1].kill().unwrap();
+    let requests = || plan.metric("corelog_fetch_requests_total").unwrap();
+    // One member has records and waits for its acknowledgements, the other waits for the state.
+    for (member, acks) in [(&mut old, [(0, 2, ACCEPT)].as_slice()), (&mut new, &[])] {
+        let before = requests();
+        member.ask(3, acks);
+        crate::retention::until("the share fetch arrives", || requests() > before);
+        let (code, high_watermark, _) =
+            Wire::connect(plan.kafka).unwrap().fetch("t", 0, 0).unwrap();
+        assert_eq!((code, high_watermark), (0, 6));
+    }
     cluster.brokers[1].start().unwrap();
     end_cluster(cluster);
 }

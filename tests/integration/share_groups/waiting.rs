@@ -168,3 +168,22 @@ fn who_waits_behind_an_open_transaction_hears_that_the_group_reads_it_now() {
     set(&mut client, &[("share.isolation.level", "read_uncommitted")]);
     assert_eq!(members[0].hear(asked), Ok(vec![(0, 0, 1)]));
 }
+
+#[test]
+fn a_share_fetch_waits_for_min_bytes_until_its_deadline() {
+    let Some((server, mut client, mut members)) = idle() else { return };
+    let batch_bytes = i32::try_from(batch(&[now_ms()]).len()).unwrap();
+    for (member, first) in members.iter_mut().zip((0..).step_by(3)).take(4) {
+        member.min_bytes = 2 * batch_bytes;
+        produce(&mut client, 1);
+        let asked = stand_in_line(&server.plan, member, 10, &[]);
+        produce(&mut client, 1);
+        assert_eq!(member.hear(asked), Ok(vec![(first, first + 1, 1)]));
+
+        produce(&mut client, 1);
+        member.wait_ms = 200;
+        let began = Instant::now();
+        assert_eq!(member.fetch(10), [(first + 2, first + 2, 1)]);
+        assert!(began.elapsed() >= Duration::from_millis(200));
+    }
+}

@@ -5,8 +5,10 @@
 //! them, ask for them and get them: three times a thread is woken, which on a busy machine is where the time goes.
 
 use std::future::pending;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_lite::future::or;
 use protocol::TopicPartition;
@@ -23,6 +25,8 @@ use crate::shard::Shard;
 
 /// The most that a request which went to another shard brings: memory for it is only taken when it is back.
 const AWAY_BYTES_MAX: usize = 64 * 1024;
+/// A write of share state that takes longer is treated as an outage of the share coordinator.
+const SLOW_WRITE: Duration = Duration::from_millis(100);
 
 /// What a member is answered.
 pub(crate) struct Exchanged {
@@ -42,7 +46,9 @@ pub(crate) async fn exchange(
     partitions: &[TopicPartition],
     client: &Rc<Patience>,
 ) -> Exchanged {
-    let may_go = client.has_caught_up.get() && shard.fetch_memory.free() >= AWAY_BYTES_MAX as u64;
+    let may_go = client.has_caught_up.get()
+        && demand.min_bytes <= 1
+        && shard.fetch_memory.free() >= AWAY_BYTES_MAX as u64;
     let exchanged = match only_home(shard, partitions) {
         Some(home) if home != shard.id && may_go => {
             let brought = away(shard, home, (acks, &demand), partitions, client).await;
@@ -62,6 +68,7 @@ pub(crate) async fn exchange(
         _ => here(shard, acks, &demand, partitions, client).await,
     };
     client.has_caught_up.set(exchanged.parts.iter().all(|part| part.seen.is_drained));
+    client.needs_share_state.set(exchanged.parts.iter().any(Part::needs_state));
     exchanged
 }
 
@@ -111,9 +118,37 @@ async fn here(
     }
     let asker = Asker { client, owed: &owed, was_reader };
     let (parts, loan) = fetch(shard, demand, partitions, asker).await;
-    owed.settle(&mut outcomes).await;
-    outcomes.extend(urgent.await);
+    let written = async {
+        owed.settle(&mut outcomes).await;
+        outcomes.extend(urgent.await);
+    };
+    let loan = await_acknowledgements(shard, loan, written).await;
     Exchanged { acks: outcomes, parts, loan }
+}
+
+/// Waits for `written`. If the share coordinator is slow, the records in `loan` are charged to a
+/// separate pool meanwhile, so that they do not block the fetches of other consumers.
+async fn await_acknowledgements(
+    shard: &Shard,
+    loan: Option<Permit>,
+    written: impl Future<Output = ()>,
+) -> Option<Permit> {
+    let bytes = loan.as_ref().map_or(0, Permit::units);
+    let mut written = pin!(written);
+    if bytes == 0 {
+        written.await;
+        return loan;
+    }
+    if shard.world.timeout(SLOW_WRITE, written.as_mut()).await.is_ok() {
+        return loan;
+    }
+    let Some(_stalled) = shard.shares.stalled_memory.try_acquire(bytes) else {
+        written.await;
+        return loan;
+    };
+    drop(loan);
+    written.await;
+    Some(shard.fetch_memory.acquire(bytes).await)
 }
 
 async fn away(

@@ -43,6 +43,8 @@ pub(crate) struct Demand {
     /// No more than that, even if a batch has more.
     pub(crate) exactly: bool,
     pub(crate) max_bytes: usize,
+    /// Until the deadline no records are acquired while fewer bytes are available.
+    pub(crate) min_bytes: usize,
     /// A partition's first batch comes whatever its size (KIP-74).
     pub(crate) at_least_one: bool,
     /// From then on it takes what there is, however little.
@@ -97,6 +99,10 @@ impl Part {
         self.error == ErrorCode::None && self.acquired.is_empty()
     }
 
+    pub(super) fn needs_state(&self) -> bool {
+        self.seen.needs_state
+    }
+
     fn records(&self) -> i64 {
         self.acquired.iter().map(|one| one.last - one.first + 1).sum()
     }
@@ -125,23 +131,52 @@ pub(super) async fn fetch(
     Asker { client, owed, was_reader }: Asker<'_>,
 ) -> (Vec<Part>, Option<Permit>) {
     let most = demand.max_bytes.min(READ_BYTES.end * partitions.len()) as u64;
-    let mut waited = false;
+    let (mut waited, mut has_entered) = (false, was_reader);
+    let mut must_load = client.needs_share_state.take();
     loop {
+        // Fetch memory is shared with all consumers, so none is held while share state is awaited.
+        let mut loaded = None;
+        if std::mem::take(&mut must_load) {
+            loaded = Some(take_all(shard, demand, partitions, (Pass::Load, has_entered)).await);
+            has_entered = true;
+        }
+        let may_wait = shard.waiting_fetches.get() < shard.config.limits.waiting_fetches_max;
+        let is_due = || shard.world.now() >= demand.deadline || shard.is_stopping();
+        let measures = demand.min_bytes > 1 && may_wait && !is_due();
+        let mut pass = if measures { Pass::Measure } else { Pass::Acquire };
         let mut loan = shard.fetch_memory.acquire(most).await;
-        let parts = take_all(shard, demand, partitions, was_reader || waited).await;
+        let mut parts = take_all(shard, demand, partitions, (pass, has_entered)).await;
+        let available = parts.iter().map(|part| part.seen.available_bytes);
+        if measures && available.fold(0, usize::saturating_add) >= demand.min_bytes {
+            pass = Pass::Acquire;
+            parts = take_all(shard, demand, partitions, (pass, has_entered)).await;
+        }
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
+        match loaded {
+            Some(loaded) => {
+                for (part, loaded) in parts.iter_mut().zip(loaded) {
+                    if part.is_empty() && !loaded.is_empty() {
+                        *part = loaded;
+                    }
+                }
+            }
+            None if bytes == 0 && parts.iter().any(Part::needs_state) => {
+                must_load = true;
+                continue;
+            }
+            None => {}
+        }
         let any = |part: &Part| !part.is_empty() || part.seen.has_left || part.seen.is_too_large;
-        let is_over =
-            shard.world.now() >= demand.deadline || shard.is_stopping() || client.has_left();
-        if parts.iter().any(any) || is_over {
+        if parts.iter().any(any) || pass == Pass::Acquire && is_due() || client.has_left() {
             shard.metrics.add(Count::FetchBytes, bytes as u64);
             loan.release(loan.units().saturating_sub(bytes as u64));
             return (parts, Some(loan));
         }
         drop(loan);
-        if shard.waiting_fetches.get() >= shard.config.limits.waiting_fetches_max {
+        if !may_wait {
             return (parts, None);
         }
+        has_entered = true;
         if !waited {
             waited = true;
             shard.metrics.add(Count::FetchWaits, 1);
@@ -156,6 +191,16 @@ pub(super) async fn fetch(
             return (parts, None);
         }
     }
+}
+
+/// What one pass over the partitions of a request does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Waits for their share state. No other pass does.
+    Load,
+    /// Finds how many bytes are available, without acquiring records.
+    Measure,
+    Acquire,
 }
 
 /// What is left of a request's bounds.
@@ -177,7 +222,7 @@ async fn take_all(
     shard: &Rc<Shard>,
     demand: &Demand,
     partitions: &[TopicPartition],
-    has_entered: bool,
+    (pass, has_entered): (Pass, bool),
 ) -> Vec<Part> {
     let mut left = Left { records: demand.records, bytes: demand.max_bytes };
     let absent = |id: &TopicPartition| Part::error(shard.view.absent(*id));
@@ -185,11 +230,11 @@ async fn take_all(
     for (home, slots) in homes(shard, partitions) {
         let asked: Vec<TopicPartition> = slots.iter().map(|slot| partitions[*slot]).collect();
         let taken = if home == shard.id {
-            take_here(shard, demand, &asked, left, has_entered).await
+            take_here(shard, demand, &asked, left, (pass, has_entered)).await
         } else {
             let demand = demand.clone();
             let there = shard.on(home, move |there: Rc<Shard>| async move {
-                let taken = take_here(&there, &demand, &asked, left, has_entered).await;
+                let taken = take_here(&there, &demand, &asked, left, (pass, has_entered)).await;
                 taken.into_iter().map(Part::pack).collect::<Vec<Sent>>()
             });
             match there.await {
@@ -224,6 +269,34 @@ async fn take_here(
     demand: &Demand,
     partitions: &[TopicPartition],
     mut left: Left,
+    (pass, has_entered): (Pass, bool),
+) -> Vec<Part> {
+    if pass == Pass::Load {
+        return load_here(shard, demand, partitions, has_entered).await;
+    }
+    let member = &demand.who.member;
+    let mut parts = Vec::with_capacity(partitions.len());
+    for id in partitions {
+        let key = Key { group: Arc::clone(&demand.who.group), partition: *id };
+        let part = match shard.shares.known(&key).filter(|it| it.readers.borrow().has(member)) {
+            None if has_entered => Part::left(),
+            Some(share) if share.is_loaded() => {
+                share.enter(shard, member);
+                take(shard, &share, demand, left, pass).await.unwrap_or_else(Part::error)
+            }
+            _ => Part::nothing(Seen { needs_state: true, ..Seen::default() }),
+        };
+        left.less(&part);
+        parts.push(part);
+    }
+    parts
+}
+
+/// Registers the member in each partition and waits for the share state. Gives errors only.
+async fn load_here(
+    shard: &Rc<Shard>,
+    demand: &Demand,
+    partitions: &[TopicPartition],
     has_entered: bool,
 ) -> Vec<Part> {
     // All of them first, so that states which are not known yet are read side by side.
@@ -252,11 +325,10 @@ async fn take_here(
         let part = match share {
             None => Part::left(),
             Some(Ok((_, share))) => {
-                take(shard, &share, demand, left).await.unwrap_or_else(Part::error)
+                Part::error(share.until_served().await.err().unwrap_or(ErrorCode::None))
             }
             Some(Err(code)) => Part::error(code),
         };
-        left.less(&part);
         parts.push(part);
     }
     parts
@@ -267,8 +339,8 @@ async fn take(
     share: &Rc<SharePartition>,
     demand: &Demand,
     left: Left,
+    pass: Pass,
 ) -> Result<Part, ErrorCode> {
-    share.until_served().await?;
     let settings = share.settings(shard);
     if share.obeyed.replace(Rc::clone(&settings)) != settings {
         share.with(shard, Window::end_rests)?;
@@ -295,6 +367,14 @@ async fn take(
         seen = Seen { openings, end: next.map(|_| end), is_drained, ..Seen::default() };
         let Some(from) = next.filter(|next| *next < end) else { break };
         if left.records <= 0 || left.bytes == 0 {
+            break;
+        }
+        if pass == Pass::Measure {
+            let bytes = demand.min_bytes.min(READ_BYTES.end);
+            let found = partition.visible(committed).read(shard, from, bytes, true).await;
+            // A read that ends early was cut at its limit, or failed and is repeated to acquire.
+            let is_all = Walk::new(&found.pieces).last().is_some_and(|it| it.last + 1 >= end);
+            seen.available_bytes = if is_all { found.bytes } else { usize::MAX };
             break;
         }
         let now = shard.world.now();

@@ -34,6 +34,10 @@ pub(super) struct Seen {
     pub(super) has_left: bool,
     /// There are records, in a batch that is larger than the request may take.
     pub(super) is_too_large: bool,
+    /// The share state is not loaded, or the member is not registered in it yet.
+    pub(super) needs_state: bool,
+    /// How many bytes could be acquired, if the request has a minimum.
+    pub(super) available_bytes: usize,
 }
 
 /// Acknowledgements that count already, and must be written before their member is answered: up to which change of which window.

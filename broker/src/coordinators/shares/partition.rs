@@ -178,6 +178,11 @@ impl SharePartition {
         !matches!(*self.phase.borrow(), Phase::Over(_)) && self.partition.serves_clients()
     }
 
+    /// Whether its state is loaded and it goes on.
+    pub(super) fn is_loaded(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Serving(_)) && self.partition.serves_clients()
+    }
+
     /// Waits until the state was read.
     ///
     /// # Errors

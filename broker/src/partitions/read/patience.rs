@@ -14,6 +14,8 @@ pub(crate) struct Patience {
     left: Cell<bool>,
     /// Its share group had nothing more to hand out when it was last answered: its next request is likely to wait.
     pub(crate) has_caught_up: Cell<bool>,
+    /// Its last share fetch skipped a partition whose state was not loaded: the next one loads it.
+    pub(crate) needs_share_state: Cell<bool>,
     /// What is done when it leaves, by what it is about.
     farewells: RefCell<BTreeMap<String, Box<dyn FnOnce()>>>,
     changed: Notify,

@@ -134,6 +134,7 @@ async fn serve(
             // What cannot be read is told at once.
             deadline: if found.unknown.is_empty() { deadline } else { now },
             at_least_one: true,
+            min_bytes: usize::try_from(body.min_bytes.min(body.max_bytes)).unwrap_or(0),
             max_bytes: usize::try_from(body.max_bytes)
                 .unwrap_or(0)
                 .min(shard.config.limits.fetch_max_bytes as usize),
