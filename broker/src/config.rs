@@ -238,7 +238,7 @@ impl Default for Limits {
             connection_in_flight_max: 100,
             connection_pending_bytes: 8 << 20,
             connections_max: 10_000,
-            connections_per_ip_max: 1_000,
+            connections_per_ip_max: 5_000,
             connections_per_second: 200,
             idle_ms: 600_000,
             frame_ms: 30_000,
@@ -343,6 +343,9 @@ pub struct FileConfig {
     pub audit_topic: bool,
     /// Bounds on what strangers may use.
     pub limits: Limits,
+    /// The keys that the file sets under `[limits]`. Others may be derived from the machine.
+    #[serde(skip)]
+    pub explicit_limits: BTreeSet<String>,
 }
 
 impl FileConfig {
@@ -353,7 +356,11 @@ impl FileConfig {
     // So it is compiled in `cli`, which is optimized less: 200 KB of code that runs once.
     #[inline]
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        Ok(toml::from_str(text)?)
+        let file: Self = toml::from_str(text)?;
+        let table: toml::Table = toml::from_str(text)?;
+        let limits = table.get("limits").and_then(toml::Value::as_table);
+        let explicit_limits = limits.into_iter().flat_map(toml::Table::keys).cloned().collect();
+        Ok(Self { explicit_limits, ..file })
     }
 
     /// What `scrub-hours` means.

@@ -24,6 +24,7 @@ mod server {
     pub(crate) mod connection;
     pub(crate) mod endpoints;
     pub(crate) mod kafka;
+    pub(crate) mod limits;
     pub(crate) mod login;
     pub(crate) mod native;
     pub(crate) mod pending;

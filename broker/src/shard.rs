@@ -36,6 +36,7 @@ use crate::shard::peers::Peers;
 use crate::shard::view::{Node, View};
 
 pub(crate) mod budgets;
+pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod logins;
 pub(crate) mod membership;

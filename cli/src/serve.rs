@@ -171,7 +171,13 @@ pub(crate) fn merge(
         any_file_system: file.any_file_system,
         kafka_settings,
         authorization,
-        limits: share::buffers(file.limits, &allowance, shards),
+        limits: share::limits(
+            file.limits,
+            &file.explicit_limits,
+            &allowance,
+            shards,
+            share::open_files(),
+        ),
         tuning: Tuning {
             group_interval: Duration::from_millis(interval_ms.into()),
             ..Tuning::default()

@@ -462,8 +462,15 @@ fn s18_groups_and_members_are_limited() {
     let full = ErrorCode::GroupMaxSizeReached;
     let expected = BTreeMap::from([(required.code(), 19), (full.code(), 981)]);
     assert_eq!(told, expected);
+    assert_eq!(server.limit("reached_total", "groups-max"), 981);
+    assert_eq!(server.limit("reached_total", "group.max.size"), 1);
+    // A subscription to thousands of topics passes the size check.
+    let metadata = vec![0; 300 * 1024];
+    let protocols = vec![JoinGroupRequestProtocol { name: "range", metadata: &metadata }];
+    let code = join(&mut client, 9, &JoinGroupRequest { protocols, ..wanted("g", "") });
+    assert!(code == full || code == required, "{code:?}");
     // A member that tells too much of itself.
-    let large = vec![0; 65 * 1024];
+    let large = vec![0; 513 * 1024];
     let protocols = vec![JoinGroupRequestProtocol { name: "range", metadata: &large }];
     let request = JoinGroupRequest { protocols, ..wanted("g", "") };
     assert_eq!(join(&mut client, 9, &request), ErrorCode::InvalidRequest);

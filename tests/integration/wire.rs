@@ -80,6 +80,13 @@ impl Server {
         self.broker.take().unwrap().kill().unwrap();
     }
 
+    /// The metric `corelog_limit_{metric}` of a setting.
+    pub(crate) fn limit(&self, metric: &str, setting: &str) -> u64 {
+        let start = format!("corelog_limit_{metric}{{setting=\"{setting}\"}} ");
+        let page = self.plan.get("/metrics").unwrap();
+        page.lines().find_map(|line| line.strip_prefix(&start)).expect(&start).parse().unwrap()
+    }
+
     /// Whether this is the reference, which differs where a test says so.
     pub(crate) fn is_kafka(&self) -> bool {
         self.plan.kind != Kind::Corelog

@@ -79,8 +79,9 @@ OTHERWISE = [
     ("group.consumer.max.size", "2147483647 ", "1000 ", MEMBERS),
     ("group.max.size", "2147483647 ", "1000 ", MEMBERS),
     ("max.connection.creation.rate", "2147483647 ", "400 ", LIMITS),
-    ("max.connections", "2147483647 ", "10000 ", LIMITS),
-    ("max.connections.per.ip", "2147483647 ", "1000 ", LIMITS),
+    # These two follow the memory of the machine.
+    ("max.connections", "2147483647 ", "", LIMITS),
+    ("max.connections.per.ip", "2147483647 ", "", LIMITS),
     ("listeners", "PLAINTEXT://127.0.0.1:PORT,CONTROLLER://127.0.0.1:PORT2 ", "PLAINTEXT://127.0.0.1:PORT ", ADDRESSES),
     ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT ", "SASL_SSL:SASL_SSL,", ADDRESSES),
 ]

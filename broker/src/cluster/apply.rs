@@ -17,6 +17,7 @@ use storage::LogConfig;
 use crate::controller::decide::ChangeError;
 use crate::coordinators::{groups, shares, transactions};
 use crate::partitions::partition::Partition;
+use crate::shard::limits::{self, Limit};
 use crate::shard::settings;
 use crate::shard::view::Next;
 use crate::shard::{Gone, Shard};
@@ -141,6 +142,7 @@ impl Shard {
                 let made = self.store.create_soon(*id, LogConfig::default(), LeaderEpoch::ZERO);
                 made.map(drop).map_err(|error| error.to_string())
             } else {
+                limits::reached(self, Limit::Partitions);
                 Err(format!("this shard would own more than {most} partitions"))
             };
             failed.extend(made.err().map(|reason| (*id, reason)));

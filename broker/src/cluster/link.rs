@@ -29,6 +29,7 @@ use crate::cluster::inventory;
 use crate::cluster::quorum::{self, Voter};
 use crate::config::Membership;
 use crate::controller::decide::{self, ChangeError};
+use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 use crate::shard::view::Next;
 use crate::shard::{Gone, Shard};
@@ -320,6 +321,7 @@ impl Link {
     async fn decide(&self, shard: &Shard, command: &Command) -> Result<Reply, ChangeError> {
         let world = &shard.world;
         if let Err(reply) = quota::check_changes(&self.changes, world.now(), command) {
+            limits::reached(shard, Limit::PartitionChangeRate);
             return Ok(reply);
         }
         let before = shard.view.image();

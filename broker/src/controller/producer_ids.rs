@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use protocol::ProducerId;
 use protocol::metadata::control::{Command, Refusal, Reply};
+use runtime::Nanos;
 use runtime::sync::Semaphore;
 
 use crate::config::BrokerConfig;
 use crate::controller::decide::decide;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 
 /// A shard's stock of ids that nobody has yet.
@@ -41,7 +43,10 @@ impl ProducerIds {
     /// # Errors
     /// Too many were given out in the last minute; or the controller could not be asked for a block, or has no more.
     pub(crate) async fn next(&self, shard: &Rc<Shard>) -> Result<ProducerId, Refusal> {
-        self.quota.take(shard.world.now(), 1).map_err(quota::refusal)?;
+        if let Err(wait) = self.quota.take(shard.world.now(), 1) {
+            limits::reached(shard, Limit::ProducerIdRate);
+            return Err(quota::refusal(wait));
+        }
         if let Some(id) = self.take() {
             return Ok(id);
         }
@@ -55,6 +60,11 @@ impl ProducerIds {
                 *self.left.borrow_mut() = block?;
             }
         }
+    }
+
+    /// How many ids of this shard's burst are used, and its size; `None` without a limit.
+    pub(crate) fn usage(&self, now: Nanos) -> Option<(u64, u64)> {
+        self.quota.usage(now)
     }
 
     fn take(&self) -> Option<ProducerId> {

@@ -18,6 +18,7 @@ use crate::controller::topics::{self, InternalTopic};
 use crate::coordinators::engine::{self, Homes, Now};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use home::{Group, GroupsOf, Home};
 use settings::Settings;
 
@@ -144,7 +145,7 @@ fn find_or_make(shard: &Shard, home: &Home, id: &str) -> Result<(), ErrorCode> {
     if home.machine.groups.borrow().contains_key(id) {
         return Ok(());
     }
-    if shard.groups.len() >= home.machine.settings.groups_max {
+    if !limits::admit(shard, Limit::Groups, shard.groups.len(), 1, shard.config.limits.groups_max) {
         return Err(ErrorCode::GroupMaxSizeReached);
     }
     let group = Group::new(&home.machine.settings.rules, Now::of(shard));

@@ -77,6 +77,11 @@ impl Transactions {
         self.open.len()
     }
 
+    /// How much the ids of this shard count against `transactional-ids-max`.
+    pub(crate) fn slots(&self) -> usize {
+        self.homes.all().iter().map(|home| home.machine.slots()).sum()
+    }
+
     /// How many transactional ids are known here.
     pub(crate) fn len(&self) -> usize {
         self.homes.all().iter().map(|home| home.machine.len()).sum()

@@ -37,6 +37,7 @@ use crate::server::connection;
 use crate::server::connection::census::Census;
 use crate::server::connection::registry::Registry;
 use crate::shard::budgets::Budgets;
+use crate::shard::limits::{self, Limit};
 use crate::shard::listener::{self, Dialect, KAFKA_LISTENER, NATIVE_LISTENER};
 use crate::shard::settings;
 use crate::shard::view::Node;
@@ -508,6 +509,7 @@ async fn accept_all(shard: Rc<Shard>, listener: Rc<Listener>, door: Rc<listener:
         if accepted >= settings::accepted_per_second(&shard) {
             let spent = shard.world.now().since(second);
             if let Some(left) = Duration::from_secs(1).checked_sub(spent) {
+                limits::reached(&shard, Limit::ConnectionRate);
                 shard.world.sleep(left).await;
             }
             second = shard.world.now();
@@ -553,6 +555,7 @@ async fn sweep(shard: Rc<Shard>) {
         shard.world.sleep(SWEEP_EVERY).await;
         let now = shard.world.now();
         shard.registry.sweep(&shard, now);
+        crate::server::limits::sample(&shard);
         if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
             ticked = now;
             shard.store.remember_producers_for(settings::producer_silence_max_ms(&shard));

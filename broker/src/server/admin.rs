@@ -197,7 +197,10 @@ async fn metrics_page(shard: &Rc<Shard>) -> Vec<u8> {
 async fn snapshots(shard: &Rc<Shard>) -> Vec<Snapshot> {
     let mut all = Vec::with_capacity(shard.count());
     for id in ShardId::all(shard.count()) {
-        let snapshot = shard.on(id, |there| async move { there.metrics.snapshot(gauges(&there)) });
+        let snapshot = shard.on(id, |there| async move {
+            super::limits::sample(&there);
+            there.metrics.snapshot(gauges(&there))
+        });
         if let Ok(snapshot) = snapshot.await {
             all.push(snapshot);
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use protocol::metadata::quota::{Amount, Entity, QuotaKey};
 use runtime::Nanos;
 
+use crate::shard::limits::BrokerLimits;
 use crate::shard::quota::BURST;
 
 /// How many accounts can be in use at the same time.
@@ -24,6 +25,7 @@ const TRIES: usize = 32;
 pub(crate) struct Budgets {
     places: Box<[Account]>,
     hasher: RandomState,
+    pub(super) limits: BrokerLimits,
 }
 
 /// Whose it is, by a hash that nobody outside can know, and when all is paid for: in nanoseconds, and later by [`BURST`].
@@ -44,7 +46,7 @@ pub(crate) struct Budget {
 impl Default for Budgets {
     fn default() -> Self {
         let places = (0..PLACES).map(|_| Account::default()).collect();
-        Self { places, hasher: RandomState::new() }
+        Self { places, hasher: RandomState::new(), limits: BrokerLimits::default() }
     }
 }
 

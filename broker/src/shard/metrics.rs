@@ -10,6 +10,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use runtime::ShardId;
 
+use crate::shard::limits::{self, ShardLimits};
+
 /// Where a request's time goes. Each is a histogram of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
@@ -149,6 +151,7 @@ const COUNT: usize = COUNTERS.len();
 /// What one shard counts.
 pub(crate) struct ShardMetrics {
     shard: ShardId,
+    pub(super) limits: ShardLimits,
     counts: [Cell<u64>; COUNT],
     stages: RefCell<Vec<Histogram<u64>>>,
 }
@@ -159,6 +162,7 @@ impl ShardMetrics {
         let stages = Stage::ALL.iter().map(|_stage| empty()).collect();
         Self {
             shard,
+            limits: ShardLimits::default(),
             counts: std::array::from_fn(|_| Cell::default()),
             stages: RefCell::new(stages),
         }
@@ -182,6 +186,7 @@ impl ShardMetrics {
     pub(crate) fn snapshot(&self, gauges: Gauges) -> Snapshot {
         Snapshot {
             shard: self.shard,
+            limits: self.limits.clone(),
             counts: std::array::from_fn(|at| self.counts[at].get()),
             stages: self.stages.borrow().clone(),
             gauges,
@@ -201,6 +206,7 @@ pub(crate) struct Gauges(pub(crate) Vec<(&'static str, &'static str, f64)>);
 /// One shard's numbers at one moment.
 pub(crate) struct Snapshot {
     shard: ShardId,
+    limits: ShardLimits,
     counts: [u64; COUNT],
     stages: Vec<Histogram<u64>>,
     gauges: Gauges,
@@ -211,6 +217,7 @@ pub(crate) fn exposition(shards: &[Snapshot]) -> String {
     let mut page = String::with_capacity(16 * 1024);
     counters(&mut page, shards);
     gauges(&mut page, shards);
+    page += &limits::exposition(&Vec::from_iter(shards.iter().map(|shard| &shard.limits)));
     stages(&mut page, shards);
     page
 }

@@ -58,6 +58,12 @@ impl Quota {
         Duration::from_secs_f64((-left).max(0.0) / per_second)
     }
 
+    /// How many tokens of a burst are used, and its size; `None` without a limit.
+    pub(crate) fn usage(&self, now: Nanos) -> Option<(u64, u64)> {
+        self.fill(now, self.per_second?);
+        Some(((self.most - self.left.get()) as u64, self.most.round() as u64))
+    }
+
     fn fill(&self, now: Nanos, per_second: f64) {
         let time = now.since(self.filled_at.replace(now));
         self.left.set((self.left.get() + time.as_secs_f64() * per_second).min(self.most));

@@ -1,10 +1,18 @@
 //! What a broker takes of its machine unless it is told: shards for the CPUs and memory that its container is given.
 
+use std::collections::BTreeSet;
+
 use broker::config::Limits;
 use runtime::Allowance;
 
 /// The most that caches take.
 const CACHES_MAX: u64 = 1 << 30;
+/// The memory of a transactional id; about 700 bytes were measured.
+const TRANSACTIONAL_ID_BYTES: usize = 768;
+/// An estimate for a group with a few members and offsets.
+const GROUP_BYTES: usize = 4 << 10;
+/// An estimate for a connection with TLS and small requests.
+const CONNECTION_BYTES: usize = 32 << 10;
 
 /// One shard for each whole CPU. A part of one that is left over is nobody's, which the log says.
 pub(super) fn shards(allowance: &Allowance) -> usize {
@@ -37,42 +45,93 @@ pub(super) fn caches(allowance: &Allowance) -> u64 {
     (allowance.memory_bytes / 4).min(CACHES_MAX)
 }
 
-/// Requests and answers under way get an eighth of the memory each where that is less than their limits, so that they fit
-/// beside the caches. What somebody has set to another value than the default stays.
-pub(super) fn buffers(mut limits: Limits, allowance: &Allowance, shards: usize) -> Limits {
+/// Derives from the available memory the limits whose keys are not `explicit` in the file.
+///
+/// Requests and responses under way get an eighth each at most, so that they fit beside the caches.
+/// Counts that Kafka does not limit grow with the memory, and never fall below their defaults.
+/// Connections take at most half of `open_files`, because logs need file descriptors too.
+pub(super) fn limits(
+    mut limits: Limits,
+    explicit: &BTreeSet<String>,
+    allowance: &Allowance,
+    shards: usize,
+    open_files: usize,
+) -> Limits {
     let share = allowance.memory_bytes / 8 / shards as u64;
-    let usual = Limits::default();
-    for (limit, usual) in [
-        (&mut limits.request_memory_bytes, usual.request_memory_bytes),
-        (&mut limits.fetch_memory_bytes, usual.fetch_memory_bytes),
+    for (key, limit) in [
+        ("request-memory-bytes", &mut limits.request_memory_bytes),
+        ("fetch-memory-bytes", &mut limits.fetch_memory_bytes),
     ] {
-        if *limit == usual {
-            *limit = usual.min(share);
+        if !explicit.contains(key) {
+            *limit = share.min(*limit);
+        }
+    }
+    let eighth = usize::try_from(allowance.memory_bytes / 8).unwrap_or(usize::MAX);
+    let connections = (eighth / 2 / CONNECTION_BYTES).min(open_files / 2);
+    for (key, limit, derived) in [
+        (
+            "transactional-ids-max",
+            &mut limits.transactional_ids_max,
+            eighth / TRANSACTIONAL_ID_BYTES,
+        ),
+        ("groups-max", &mut limits.groups_max, eighth / 2 / GROUP_BYTES),
+        ("connections-max", &mut limits.connections_max, connections),
+        ("connections-per-ip-max", &mut limits.connections_per_ip_max, connections / 2),
+        ("waiting-fetches-max", &mut limits.waiting_fetches_max, connections),
+    ] {
+        if !explicit.contains(key) {
+            *limit = derived.max(*limit);
         }
     }
     limits
 }
 
+/// The hard limit of open files, up to which the runtime raises the soft one; 0 if it is unknown.
+pub(super) fn open_files() -> usize {
+    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()).unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
+    use broker::config::FileConfig;
+
     use super::*;
 
     fn allowance(cpu_quota: Option<u64>, memory_bytes: u64) -> Allowance {
         Allowance { cpus: 8, cpu_quota, memory_bytes, is_memory_limited: true }
     }
 
+    fn derived(lines: &str, allowance: &Allowance, shards: usize) -> Limits {
+        let file = FileConfig::parse(&format!("[limits]\n{lines}")).expect("valid keys");
+        limits(file.limits, &file.explicit_limits, allowance, shards, 65_536)
+    }
+
+    #[test]
+    fn counts_follow_the_memory_unless_the_file_sets_them() {
+        let counts = |lines, memory_bytes| {
+            let it = derived(lines, &allowance(None, memory_bytes), 2);
+            [it.transactional_ids_max, it.groups_max, it.connections_max, it.connections_per_ip_max]
+        };
+        assert_eq!(counts("", 256 << 20), [100_000, 10_000, 10_000, 5_000]);
+        // A week of a Flink sink with two subtasks and a checkpoint every 10 s takes 120,960 ids.
+        assert_eq!(counts("", 1 << 30), [174_762, 16_384, 10_000, 5_000]);
+        assert_eq!(counts("", 64 << 30), [11_184_810, 1_048_576, 32_768, 16_384]);
+        assert_eq!(counts("transactional-ids-max = 100000", 64 << 30)[0], 100_000);
+    }
+
     #[test]
     fn a_small_container_is_not_filled_by_buffers() {
         let small = allowance(Some(2000), 512 << 20);
         assert_eq!((shards(&small), caches(&small)), (2, 128 << 20));
-        let set = Limits { fetch_memory_bytes: 100 << 20, ..Limits::default() };
-        let limits = buffers(set, &small, 2);
+        let limits = derived("fetch-memory-bytes = 104857600", &small, 2);
         assert_eq!(limits.request_memory_bytes, 32 << 20);
         assert_eq!(limits.fetch_memory_bytes, 100 << 20, "somebody has set it");
 
         let large = allowance(None, 64 << 30);
         assert_eq!((shards(&large), caches(&large)), (8, 1 << 30));
-        let limits = buffers(Limits::default(), &large, 8);
+        let limits = derived("", &large, 8);
         assert_eq!(limits.request_memory_bytes, Limits::default().request_memory_bytes);
     }
 

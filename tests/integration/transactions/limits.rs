@@ -31,6 +31,60 @@ fn s18_transactional_ids_are_limited() {
     assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
 }
 
+#[test]
+fn the_id_limit_is_for_the_whole_broker_and_is_reported_once() {
+    if is_foreign() {
+        return;
+    }
+    // One partition, so that one shard has all ids.
+    let config = "[defaults]\n\"transaction.state.log.num.partitions\" = 1\n\
+                  [limits]\ntransactional-ids-max = 10\n";
+    let server = Server::start_with(&["--shards", "2"], config);
+    let lines = |text: &str| {
+        let log = fs::read_to_string(&server.plan.log).unwrap();
+        log.lines().filter(|line| line.contains(text)).count()
+    };
+    let mut producer = Producer::begin(&server, "first", Dialect::Classic, 60_000);
+    let mut init = |id: String, timeout_ms| {
+        producer.id = id;
+        patiently(|| producer.init(timeout_ms))
+    };
+    for number in 2..=10 {
+        assert_eq!(init(number.to_string(), 60_000), ErrorCode::None);
+        assert_eq!(lines("transactional-ids-max"), usize::from(number >= 8), "{number}");
+    }
+    for number in 11..=30 {
+        assert_eq!(init(number.to_string(), 60_000), ErrorCode::PolicyViolation);
+    }
+    assert_eq!(lines("transactional-ids-max"), 2, "one warning at 80 % and one at the limit");
+    let metrics = ["used", "max", "reached_total"];
+    assert_eq!(metrics.map(|it| server.limit(it, "transactional-ids-max")), [10, 10, 20]);
+    assert_eq!(init("first".to_owned(), 3_600_000), ErrorCode::InvalidTransactionTimeout);
+    assert_eq!(lines("transaction.max.timeout.ms"), 1);
+}
+
+#[test]
+fn a_throttled_id_does_not_count_against_the_limit() {
+    if is_foreign() {
+        return;
+    }
+    let config = "[limits]\ntransactional-ids-max = 10\nproducer-ids-per-minute = 1\n";
+    let server = Server::start_with(&["--shards", "1"], config);
+    let mut producer = Producer::begin(&server, "first", Dialect::Classic, 60_000);
+    let mut granted = 1;
+    for number in 0..30 {
+        producer.id = number.to_string();
+        match patiently(|| producer.init(60_000)) {
+            ErrorCode::None => granted += 1,
+            code => assert_eq!(code, ErrorCode::ThrottlingQuotaExceeded),
+        }
+    }
+    producer.id = "long".repeat(1_000);
+    assert_eq!(producer.init(60_000), ErrorCode::PolicyViolation, "a long id counts several times");
+    assert_eq!(server.limit("used", "transactional-ids-max"), granted);
+    assert_eq!(server.limit("reached_total", "producer-ids-per-minute"), 31 - granted);
+}
+
 fn log_in(port: u16, user: &str) -> Client {
     let mut client = Client::connect(port);
     client.ask(Api::SaslHandshake, 1, &SaslHandshakeRequest { mechanism: "PLAIN" });

@@ -14,6 +14,7 @@ use super::home::Home;
 use super::migration;
 use crate::coordinators::engine::at_home;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::who::Who;
 
 /// A heartbeat, as it travels between shards. What is `None` has not changed.
@@ -44,7 +45,13 @@ pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: HeartbeatRequest) -> T
         let asked = ask(&there, &home, request);
         async move {
             match asked {
-                Ok(answer) => answer.await.map_err(|_closed| ErrorCode::NotCoordinator),
+                Ok(answer) => {
+                    let response = answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                    if response.code == ErrorCode::GroupMaxSizeReached {
+                        limits::reached(&there, Limit::ConsumerGroupSize);
+                    }
+                    Ok(response)
+                }
                 Err(refusal) => Ok(Told::refused(refusal)),
             }
         }
@@ -67,6 +74,7 @@ fn ask(
     }
     let topics = Described { shard, image: shard.view.image(), who: request.who.clone() };
     let beat = to_beat(shard, home, request);
+    let joins = beat.epoch == 0;
     let (asker, answer) = home.await_beat();
     let asked = home.with_consumer(shard, &group, |consumer, now, out| {
         consumer.heartbeat(now, asker, beat, &topics, out);
@@ -75,6 +83,9 @@ fn ask(
         code,
         message: "There is no such group of the consumer protocol.",
     })?;
+    if joins {
+        home.observe_size(shard, &group);
+    }
     Ok(answer)
 }
 

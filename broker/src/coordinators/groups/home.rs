@@ -27,6 +27,7 @@ use crate::coordinators::engine::writer::Kind as Author;
 use crate::coordinators::engine::writer::{self, Records};
 use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 
 /// Who is told what became of a record.
@@ -385,6 +386,25 @@ impl Home {
                     self.write(shard, lines, Then::Written { group: Rc::clone(id), write });
                 }
             }
+        }
+    }
+
+    /// Records the size of a group against its limit.
+    pub(crate) fn observe_size(&self, shard: &Shard, id: &str) {
+        let Settings { rules, consumer_rules, .. } = &*self.machine.settings;
+        match self.machine.groups.borrow().get(id).map(|group| &group.kind) {
+            Some(Kind::Classic(group)) => {
+                limits::observe(shard, Limit::ClassicGroupSize, group.size(), rules.size_max);
+            }
+            Some(Kind::Consumer(group)) => {
+                limits::observe(
+                    shard,
+                    Limit::ConsumerGroupSize,
+                    group.size(),
+                    consumer_rules.size_max,
+                );
+            }
+            Some(Kind::Share(_) | Kind::Streams(_)) | None => {}
         }
     }
 

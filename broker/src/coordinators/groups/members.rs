@@ -14,6 +14,7 @@ use super::settings::MEMBER_BYTES_MAX;
 use super::{find_or_make, migration};
 use crate::coordinators::engine::at_home;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 
 /// So much of a client's name stands in the ids of its members.
 const PREFIX_BYTES_MAX: usize = 200;
@@ -75,7 +76,16 @@ pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> Joined {
                 };
                 // Nobody can have its id in a group that is not there.
                 asked.map_err(|_none| ErrorCode::UnknownMemberId)?;
-                answer.await.map_err(|_closed| ErrorCode::NotCoordinator)
+                home.observe_size(&there, &group);
+                let joined = answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
+                if joined.code == ErrorCode::GroupMaxSizeReached {
+                    let limit = match home.is_consumer(&group) {
+                        true => Limit::ConsumerGroupSize,
+                        false => Limit::ClassicGroupSize,
+                    };
+                    limits::reached(&there, limit);
+                }
+                Ok(joined)
             })
             .await
         }

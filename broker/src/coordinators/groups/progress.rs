@@ -16,6 +16,7 @@ use super::{expire, find_or_make};
 use crate::coordinators::engine::at_home;
 use crate::coordinators::engine::writer::{Kind as Author, Records};
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 
 /// How far one topic was read: partition, offset, leader epoch and the client's text.
 #[derive(Debug, Clone)]
@@ -129,6 +130,9 @@ fn queue(
     let mut groups = home.machine.groups.borrow_mut();
     let group = groups.get_mut(id);
     let held_back = group.map(|group| group.owe_commit(per_second, shard.world.now()));
+    if held_back.is_some_and(|delay| !delay.is_zero()) {
+        limits::reached(shard, Limit::CommitRate);
+    }
     Ok(Some((answer, held_back.unwrap_or_default().min(THROTTLED_MAX))))
 }
 

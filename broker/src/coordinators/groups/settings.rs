@@ -12,7 +12,9 @@ use super::migration::Migration;
 use crate::config::BrokerConfig;
 
 /// What a member may send for all its protocols together.
-pub(crate) const MEMBER_BYTES_MAX: usize = 64 * 1024;
+///
+/// Subscriptions to thousands of topics, as in MirrorMaker, must fit, and so must their record.
+pub(crate) const MEMBER_BYTES_MAX: usize = 512 * 1024;
 /// What a member's session may last at the least and at the most.
 type Range = std::ops::RangeInclusive<i64>;
 
@@ -37,8 +39,6 @@ pub(crate) struct Settings {
     pub(crate) topic_partitions: i32,
     pub(crate) topic_replicas: i16,
     pub(crate) topic_segment_bytes: i64,
-    /// How many groups may live on one shard.
-    pub(crate) groups_max: usize,
     /// How often one group may commit in a second; 0 is no limit.
     pub(crate) commits_per_second: u32,
 }
@@ -79,7 +79,6 @@ impl Settings {
             topic_partitions: i32::try_from(number("offsets.topic.num.partitions")).unwrap_or(50),
             topic_replicas: i16::try_from(number("offsets.topic.replication.factor")).unwrap_or(1),
             topic_segment_bytes: number("offsets.topic.segment.bytes"),
-            groups_max: config.limits.groups_max.div_ceil(config.shards.max(1)),
             commits_per_second: config.limits.group_commits_per_second,
         }
     }

@@ -11,6 +11,7 @@ use super::home_of;
 use super::sessions::{Changes, Turn, Who};
 use super::states::Key;
 use super::window::Wrong;
+use crate::shard::limits::{self, Limit};
 use crate::shard::{Gone, Shard};
 
 /// What a member says of records of one partition.
@@ -34,6 +35,9 @@ pub(crate) async fn turn(
     let turn = shard.on(home, move |there: Rc<Shard>| {
         let most = there.shares.settings.sessions_max;
         let turn = there.shares.sessions.borrow_mut().turn(&who, epoch, changes, most);
+        if turn == Err(ErrorCode::ShareSessionLimitReached) {
+            limits::reached(&there, Limit::ShareSessions);
+        }
         async move { turn }
     });
     turn.await.map_err(Gone::code)?

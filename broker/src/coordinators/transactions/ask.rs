@@ -11,6 +11,7 @@ use super::transaction::{
 };
 use crate::coordinators::engine::{Now, at_all_homes, at_home};
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
 
 /// A producer begins: whoever used the id before it is fenced. `user` is whose limit its transactions count for.
@@ -25,20 +26,22 @@ pub(crate) async fn init(
 ) -> Answer {
     let name = check_id(id)?;
     if !(1..=shard.transactions.settings.timeout_ms_max).contains(&request.timeout_ms) {
+        if request.timeout_ms > 0 {
+            limits::reached(shard, Limit::TransactionTimeout);
+        }
         return Err(ErrorCode::InvalidTransactionTimeout);
     }
     at_home(shard, id, move |there, home: Rc<Home>| async move {
-        if home.machine.look(&name, |_| ()).is_none() {
-            if there.transactions.len() >= home.machine.settings.ids_max {
-                tracing::warn!(id = name, "transactional id limit reached on this broker");
-                return Err(ErrorCode::PolicyViolation);
-            }
-            home.know(&name);
-        }
+        home.know(&there, &name)?;
         let ask = |it: &mut Transaction, now, asker, fresh, out: &mut Vec<Action>| {
             it.init(now, asker, request, fresh, out)
         };
-        answered(&there, &home, &name, ask).await.inspect(|_| home.set_user(&there, &name, user))
+        let answer = answered(&there, &home, &name, ask).await;
+        match answer {
+            Ok(_) => home.set_user(&there, &name, user),
+            Err(_) => home.forget_if_unwritten(&there, &name),
+        }
+        answer
     })
     .await
 }
@@ -78,7 +81,8 @@ pub(crate) async fn add(
         let patience = if waits { home.machine.settings.join_again } else { Duration::ZERO };
         let deadline = there.world.now() + patience;
         loop {
-            if home.lacks_room(&there, &name, joining.producer) {
+            if let Some(limit) = home.exceeded_limit(&there, &name, joining.producer) {
+                limits::reached(&there, limit);
                 there.metrics.add(Count::TransactionsThrottled, 1);
                 return Err(ErrorCode::ThrottlingQuotaExceeded);
             }

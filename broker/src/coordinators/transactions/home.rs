@@ -17,13 +17,14 @@ use runtime::sync::{Notify, OneReceiver, OneSender, oneshot};
 use runtime::{Map, TaskClass};
 
 use super::markers;
-use super::open::{Open, Tally};
+use super::open::{Counted, Open, Tally};
 use super::settings::Settings;
 use super::transaction::{Action, Answer, Asker, Facts, Marks, NeedsId, Producer, Transaction};
 use crate::coordinators::engine::timers::Timer;
 use crate::coordinators::engine::writer::{self, Records};
 use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
 
 /// An id that was named and never written is forgotten after so long: its client gave up, or comes again.
@@ -55,11 +56,25 @@ struct Entry {
     /// Who began with the id, if that was here and by name. Kafka's record has no place for it.
     user: Option<Tally>,
     open: Option<Open>,
+    _slots: Counted,
+}
+
+/// How much an id counts against `transactional-ids-max`. A long one counts several times, so that
+/// the limit bounds memory.
+fn slots_of(id: &str) -> usize {
+    1 + id.len() / 256
 }
 
 impl Entry {
-    fn new(transaction: Transaction) -> Self {
-        Self { transaction, timer: Timer::NONE, settled: None, user: None, open: None }
+    fn new(transaction: Transaction, slots: Counted) -> Self {
+        Self {
+            transaction,
+            timer: Timer::NONE,
+            settled: None,
+            user: None,
+            open: None,
+            _slots: slots,
+        }
     }
 }
 
@@ -67,6 +82,8 @@ impl Entry {
 pub(crate) struct TransactionsOf {
     pub(crate) settings: Rc<Settings>,
     ids: RefCell<BTreeMap<Rc<str>, Entry>>,
+    /// The sum of [`slots_of`] over `ids`.
+    slots: Tally,
     waiting: RefCell<Map<Asker, OneSender<Answer>>>,
     next_asker: Cell<Asker>,
     /// Transactions that have ended and whose markers nobody writes yet.
@@ -82,6 +99,7 @@ impl TransactionsOf {
         Self {
             settings: Rc::clone(settings),
             ids: RefCell::default(),
+            slots: Tally::default(),
             waiting: RefCell::default(),
             next_asker: Cell::new(0),
             ended: RefCell::default(),
@@ -92,6 +110,11 @@ impl TransactionsOf {
     /// How many ids are known.
     pub(crate) fn len(&self) -> usize {
         self.ids.borrow().len()
+    }
+
+    /// How much its ids count against `transactional-ids-max`.
+    pub(crate) fn slots(&self) -> usize {
+        self.slots.get()
     }
 
     /// Looks at one id.
@@ -136,7 +159,7 @@ impl Machine for TransactionsOf {
         let read = TransactionLogValue::read(value);
         match read.as_ref().map(Facts::of) {
             Ok(Some(facts)) => {
-                let entry = Entry::new(Transaction::restore(facts));
+                let entry = Entry::new(Transaction::restore(facts), self.slots.add(slots_of(id)));
                 self.ids.borrow_mut().insert(Rc::from(id), entry);
             }
             Ok(None) => tracing::error!(id, "a transaction is in a state that is not known"),
@@ -216,10 +239,28 @@ impl Home {
     }
 
     /// Makes an id known that nobody has heard of.
-    pub(crate) fn know(&self, id: &str) {
+    ///
+    /// # Errors
+    /// The broker has reached `transactional-ids-max`.
+    pub(crate) fn know(&self, shard: &Shard, id: &str) -> Result<(), ErrorCode> {
+        if self.machine.ids.borrow().contains_key(id) {
+            return Ok(());
+        }
+        let (used, max) = (shard.transactions.slots(), shard.config.limits.transactional_ids_max);
+        if !limits::admit(shard, Limit::TransactionalIds, used, slots_of(id), max) {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        let entry = Entry::new(Transaction::new(), self.machine.slots.add(slots_of(id)));
+        self.machine.ids.borrow_mut().insert(Rc::from(id), entry);
+        Ok(())
+    }
+
+    /// Removes an id whose first InitProducerId failed, so that it counts against no limit.
+    pub(crate) fn forget_if_unwritten(&self, shard: &Shard, id: &str) {
         let mut ids = self.machine.ids.borrow_mut();
-        if !ids.contains_key(id) {
-            ids.insert(Rc::from(id), Entry::new(Transaction::new()));
+        if ids.get(id).is_some_and(|entry| entry.transaction.is_unwritten()) {
+            ids.remove(id);
+            limits::publish(shard, Limit::TransactionalIds, shard.transactions.slots());
         }
     }
 
@@ -230,13 +271,25 @@ impl Home {
         }
     }
 
-    /// Whether nothing but a limit keeps a producer from beginning a transaction.
-    pub(crate) fn lacks_room(&self, shard: &Shard, id: &str, producer: Producer) -> bool {
-        self.machine.ids.borrow().get(id).is_some_and(|entry| {
-            entry.open.is_none()
-                && entry.transaction.verify(producer, &[]).is_ok()
-                && !shard.transactions.open.has_room(entry.user.as_ref(), &self.machine.settings)
-        })
+    /// The limit that keeps a producer from beginning a transaction, if nothing else does.
+    pub(crate) fn exceeded_limit(
+        &self,
+        shard: &Shard,
+        id: &str,
+        producer: Producer,
+    ) -> Option<Limit> {
+        let (ids, settings) = (self.machine.ids.borrow(), &self.machine.settings);
+        let entry = ids.get(id).filter(|entry| entry.open.is_none())?;
+        entry.transaction.verify(producer, &[]).ok()?;
+        if let Some(user) = &entry.user {
+            limits::observe(
+                shard,
+                Limit::OpenTransactionsPerUser,
+                user.get(),
+                settings.open_per_user_max,
+            );
+        }
+        shard.transactions.open.exceeded(entry.user.as_ref(), settings)
     }
 
     /// Has the machine of an id do something, and carries out what follows. `None`: there is no such id.

@@ -6,26 +6,35 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::settings::Settings;
+use crate::shard::limits::Limit;
 
-/// The open transactions of one user, or of everybody.
+/// A count, such as that of the open transactions of one user.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tally(Rc<Cell<usize>>);
 
-/// One transaction in a [`Tally`], until this is dropped.
+/// An amount in a [`Tally`], until this is dropped.
 #[derive(Debug)]
-struct Counted(Tally);
+pub(super) struct Counted(Tally, usize);
 
 impl Tally {
     fn count(&self) -> Counted {
-        self.0.set(self.0.get() + 1);
-        Counted(self.clone())
+        self.add(1)
+    }
+
+    pub(super) fn add(&self, amount: usize) -> Counted {
+        self.0.set(self.0.get() + amount);
+        Counted(self.clone(), amount)
+    }
+
+    pub(super) fn get(&self) -> usize {
+        self.0.get()
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
         let Tally(count) = &self.0;
-        count.set(count.get() - 1);
+        count.set(count.get() - self.1);
     }
 }
 
@@ -53,10 +62,12 @@ impl OpenTransactions {
         self.users.borrow_mut().entry(user).or_default().clone()
     }
 
-    /// Whether one more may begin.
-    pub(super) fn has_room(&self, user: Option<&Tally>, settings: &Settings) -> bool {
-        self.len() < settings.open_max
-            && user.is_none_or(|user| user.0.get() < settings.open_per_user_max)
+    /// The limit that one more transaction would exceed, if any.
+    pub(super) fn exceeded(&self, user: Option<&Tally>, settings: &Settings) -> Option<Limit> {
+        if self.len() >= settings.open_max {
+            return Some(Limit::OpenTransactions);
+        }
+        (user?.get() >= settings.open_per_user_max).then_some(Limit::OpenTransactionsPerUser)
     }
 
     /// Counts one, with or without room: what another coordinator has let begin is open all the same.

@@ -25,9 +25,7 @@ pub(crate) struct Settings {
     pub(crate) topic_replicas: i16,
     pub(crate) topic_in_sync_min: i16,
     pub(crate) topic_segment_bytes: i64,
-    /// How many transactional ids may live on one shard.
-    pub(crate) ids_max: usize,
-    /// How many of them may have an open transaction, and how many of one user's.
+    /// How many transactions may be open on a shard, and how many of one user's.
     pub(crate) open_max: usize,
     pub(crate) open_per_user_max: usize,
 }
@@ -50,7 +48,6 @@ impl Settings {
             topic_segment_bytes: layers
                 .number("transaction.state.log.segment.bytes")
                 .unwrap_or(104_857_600),
-            ids_max: config.limits.transactional_ids_max.div_ceil(config.shards.max(1)),
             open_max: config.limits.open_transactions_max,
             open_per_user_max: config.limits.open_transactions_per_user_max,
         }

@@ -42,6 +42,16 @@ impl Census {
         self.total.fetch_sub(1, Ordering::Relaxed);
     }
 
+    /// How many connections the broker has.
+    pub(crate) fn total(&self) -> usize {
+        self.total.load(Ordering::Relaxed)
+    }
+
+    /// How many of them count against the limit of this address.
+    pub(crate) fn of_address(&self, ip: IpAddr) -> usize {
+        self.place(ip).load(Ordering::Relaxed) as usize
+    }
+
     fn place(&self, ip: IpAddr) -> &AtomicU32 {
         let hash = usize::try_from(self.hasher.hash_one(ip) % PLACES as u64).unwrap_or(0);
         &self.by_address[hash]

@@ -15,6 +15,7 @@ use super::census::Census;
 use crate::config::Limits;
 use crate::server::login::Login;
 use crate::shard::Shard;
+use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
@@ -83,9 +84,16 @@ impl Registry {
         is_stranger: bool,
     ) -> Option<Pulse> {
         let ip = stream.peer_addr().ip();
-        if !self.census.enter(ip, settings::connections_max(shard, ip)) {
+        let (max, max_per_ip) = settings::connections_max(shard, ip);
+        if !self.census.enter(ip, (max, max_per_ip)) {
+            let is_per_ip = self.census.of_address(ip) >= max_per_ip;
+            limits::reached(
+                shard,
+                if is_per_ip { Limit::ConnectionsPerIp } else { Limit::Connections },
+            );
             return None;
         }
+        limits::observe(shard, Limit::ConnectionsPerIp, self.census.of_address(ip), max_per_ip);
         let entry = Rc::new(Entry {
             closer: stream.closer(),
             last_beat: Cell::new(shard.world.now()),
@@ -129,6 +137,11 @@ impl Registry {
         while !self.entries.borrow().is_empty() {
             self.empty.notified().await;
         }
+    }
+
+    /// How many connections all shards have together.
+    pub(crate) fn broker_connections(&self) -> usize {
+        self.census.total()
     }
 
     /// How many connections there are.

@@ -76,6 +76,11 @@ impl Classic {
         }
     }
 
+    /// How many members the group has.
+    pub(crate) fn size(&self) -> usize {
+        self.members.len()
+    }
+
     fn has_room_for(&self, member_id: &str) -> bool {
         let max = self.rules.size_max;
         match self.state {

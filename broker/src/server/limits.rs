@@ -1,0 +1,47 @@
+//! Samples the usage of the limits that have a current level: see [`crate::shard::limits`].
+
+use std::net::Ipv4Addr;
+
+use crate::shard::limits::{self, Limit};
+use crate::shard::{Shard, settings};
+
+/// Records this shard's usage. Called every second and before each scrape.
+pub(crate) fn sample(shard: &Shard) {
+    let config = &shard.config.limits;
+    let groups = limits::publish(shard, Limit::Groups, shard.groups.len());
+    let ids = limits::publish(shard, Limit::TransactionalIds, shard.transactions.slots());
+    let (connections_max, _) = settings::connections_max(shard, Ipv4Addr::UNSPECIFIED.into());
+    let producers = usize::try_from(shard.store.stats().producers).unwrap_or(usize::MAX);
+    let [_, _, sessions] = shard.shares.counts();
+    for (limit, used, max) in [
+        (Limit::Connections, shard.registry.broker_connections(), connections_max),
+        (Limit::WaitingFetches, shard.waiting_fetches.get(), config.waiting_fetches_max),
+        (Limit::Partitions, shard.partition_count(), config.partitions_max),
+        (Limit::Producers, producers, config.producers_max),
+        (Limit::Groups, groups, config.groups_max),
+        (Limit::ShareSessions, sessions, shard.shares.settings.sessions_max),
+        (Limit::TransactionalIds, ids, config.transactional_ids_max),
+        (Limit::OpenTransactions, shard.transactions.open(), config.open_transactions_max),
+    ] {
+        limits::record(shard, limit, used as u64, max as u64);
+    }
+    if let Some((used, max)) = shard.producer_ids.usage(shard.world.now()) {
+        limits::record(shard, Limit::ProducerIdRate, used, max);
+    }
+    // These take effect on the produce and fetch paths, which must not pay for reporting.
+    if producers >= config.producers_max {
+        limits::reached(shard, Limit::Producers);
+    }
+    if shard.waiting_fetches.get() >= config.waiting_fetches_max {
+        limits::reached(shard, Limit::WaitingFetches);
+    }
+    for (limit, memory) in
+        [(Limit::RequestMemory, &shard.request_memory), (Limit::FetchMemory, &shard.fetch_memory)]
+    {
+        limits::record(shard, limit, memory.total() - memory.free(), memory.total());
+        // Acquiring nothing fails only while others wait.
+        if memory.try_acquire(0).is_none() {
+            limits::reached(shard, limit);
+        }
+    }
+}
