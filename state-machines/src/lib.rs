@@ -30,7 +30,7 @@ mod scenario;
 
 use runtime::Nanos;
 
-pub use records::{Key, Records};
+pub use records::{Key, Records, TOPIC_ID_HEADER};
 
 /// What time it is on a shard.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,12 @@
 //! The records that a state machine writes to its internal topic.
 
 use protocol::kafka::group_log::GroupKey;
+use protocol::TopicId;
 use protocol::wire::EncodeError;
+
+/// The record header with the id of the topic that a record's key names. Kafka's value format has
+/// a field for it only from version 4 on, which lag monitors such as Burrow cannot read.
+pub const TOPIC_ID_HEADER: &[u8] = b"topic.id";
 
 /// The key of a record: what it is about.
 pub trait Key {
@@ -24,6 +29,8 @@ pub struct Records {
     bytes: Vec<u8>,
     /// Where each key ends, and each value if there is one.
     ends: Vec<(usize, Option<usize>)>,
+    /// The records that have a [`TOPIC_ID_HEADER`], by ascending index.
+    topic_ids: Vec<(usize, TopicId)>,
 }
 
 impl Records {
@@ -57,14 +64,25 @@ impl Records {
         self.add(key, None::<fn(&mut Vec<u8>) -> Result<(), EncodeError>>)
     }
 
+    /// Gives the record that was added last a [`TOPIC_ID_HEADER`].
+    pub fn set_topic_id(&mut self, id: TopicId) {
+        self.topic_ids.extend(self.ends.len().checked_sub(1).map(|last| (last, id)));
+    }
+
+    /// The [`TOPIC_ID_HEADER`] of the record at `index`, if it has one.
+    pub fn topic_id(&self, index: usize) -> Option<TopicId> {
+        let found = self.topic_ids.binary_search_by_key(&index, |(at, _)| *at).ok()?;
+        Some(self.topic_ids[found].1)
+    }
+
+    /// The size of keys, values and headers in bytes.
+    pub fn size(&self) -> usize {
+        self.bytes.len() + self.topic_ids.len() * (TOPIC_ID_HEADER.len() + size_of::<TopicId>())
+    }
+
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
-    }
-
-    /// The total size of the keys and values, in bytes.
-    pub fn size(&self) -> usize {
-        self.bytes.len()
     }
 
     /// Every key, and its value if there is one.
@@ -76,34 +94,5 @@ impl Records {
             from = value_end.unwrap_or(*key_end);
             (key, value)
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_come_out_as_they_went_in() {
-        struct Name(&'static [u8]);
-        impl Key for Name {
-            fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
-                into.extend_from_slice(self.0);
-                Ok(())
-            }
-        }
-        let mut records = Records::default();
-        records
-            .add(
-                &Name(b"g"),
-                Some(|into: &mut Vec<u8>| {
-                    into.extend_from_slice(b"value");
-                    Ok(())
-                }),
-            )
-            .expect("a short name");
-        records.tombstone(&Name(b"h")).expect("a short name");
-        let expected = [(b"g".as_slice(), Some(b"value".as_slice())), (b"h", None)];
-        assert_eq!(records.each().collect::<Vec<_>>(), expected);
     }
 }

@@ -80,6 +80,13 @@ impl Server {
         self.broker.take().unwrap().kill().unwrap();
     }
 
+    /// The metric `corelog_limit_{metric}` of a setting.
+    pub(crate) fn limit(&self, metric: &str, setting: &str) -> u64 {
+        let start = format!("corelog_limit_{metric}{{setting=\"{setting}\"}} ");
+        let page = self.plan.get("/metrics").unwrap();
+        page.lines().find_map(|line| line.strip_prefix(&start)).expect(&start).parse().unwrap()
+    }
+
     /// Whether this is the reference, which differs where a test says so.
     pub(crate) fn is_kafka(&self) -> bool {
         self.plan.kind != Kind::Corelog
@@ -175,6 +182,14 @@ impl Client {
         assert_eq!(bytes[..4], correlation_id.to_be_bytes(), "an answer to another request");
         let header_bytes = if version.flexible && api != Api::ApiVersions { 5 } else { 4 };
         Answer { bytes: bytes.split_off(header_bytes), version }
+    }
+
+    /// Waits for the next byte and returns whether the broker closed the connection instead.
+    pub(crate) fn is_closed(&mut self) -> bool {
+        match self.stream.peek(&mut [0]) {
+            Ok(bytes) => bytes == 0,
+            Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
+        }
     }
 
     /// Creates a topic and gives the code of the answer.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use metadata::Topic;
 use protocol::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
+use runtime::sync::Semaphore;
 use runtime::{ShardId, TaskClass};
 use state_machines::shares::window;
 
@@ -73,6 +74,8 @@ pub(crate) struct Shares {
     timers: Timers<Key>,
     /// What groups have settled, in this version of the metadata.
     group_settings: RefCell<Known>,
+    /// Bytes of responses that wait for a slow share coordinator instead of holding fetch memory.
+    stalled_memory: Semaphore,
     /// Whether anybody waits for the timers.
     runs: Cell<bool>,
 }
@@ -87,6 +90,7 @@ impl Shares {
             sessions: RefCell::default(),
             timers: Timers::default(),
             group_settings: RefCell::default(),
+            stalled_memory: Semaphore::new(config.limits.fetch_memory_bytes),
             runs: Cell::new(false),
         }
     }
@@ -292,6 +296,28 @@ pub(crate) async fn set_start(
 ) -> Result<(), ErrorCode> {
     let key = Key { group: Arc::from(group), partition };
     keeper::write(shard, &key, (BY_HAND, 0), Kept { start, batches: Vec::new() }).await
+}
+
+/// Starts a group at offset 0 in a partition, unless it has a start offset there already.
+///
+/// # Errors
+/// The share coordinator is unavailable, or the state changed concurrently.
+pub(crate) async fn initialize(
+    shard: &Rc<Shard>,
+    group: &str,
+    partition: TopicPartition,
+) -> Result<(), ErrorCode> {
+    // With the lowest leader epoch this is fenced by every other writer and fences none.
+    const FIRST_LEADER_EPOCH: i32 = 0;
+    let key = Key { group: Arc::from(group), partition };
+    match keeper::read(shard, &key, FIRST_LEADER_EPOCH).await {
+        Ok((None, state_epoch)) => {
+            let state = Kept { start: 0, batches: Vec::new() };
+            keeper::write(shard, &key, (FIRST_LEADER_EPOCH, state_epoch), state).await
+        }
+        Ok((Some(_), _)) | Err(ErrorCode::FencedLeaderEpoch) => Ok(()),
+        Err(code) => Err(code),
+    }
 }
 
 /// The leader epoch of those who do not lead the partition.

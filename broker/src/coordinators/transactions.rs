@@ -36,7 +36,7 @@ pub(crate) mod settings;
 pub(crate) use ask::{Listed, add, describe, end, init, list, verify};
 pub(crate) use join::{Batch, belongs, join};
 pub(crate) use markers::write_here;
-pub(crate) use transaction::{EPOCH_EACH, End, Init, Joining, Producer, State};
+pub(crate) use transaction::{EPOCH_EACH, End, Init, Joining, Producer, STALE_CONNECTION, State};
 
 /// The topic that holds the records of transactional ids.
 pub(crate) const TOPIC: &str = "__transaction_state";
@@ -61,6 +61,11 @@ impl Transactions {
     /// How many transactions are open here.
     pub(crate) fn open(&self) -> usize {
         self.open.len()
+    }
+
+    /// How much the ids of this shard count against `transactional-ids-max`.
+    pub(crate) fn slots(&self) -> usize {
+        self.homes.all().iter().map(|home| home.machine.slots()).sum()
     }
 
     /// How many transactional ids are known here.

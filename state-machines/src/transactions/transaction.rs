@@ -24,7 +24,7 @@ mod end;
 mod facts;
 mod init;
 
-pub use end::End;
+pub use end::{End, STALE_CONNECTION};
 pub use facts::{Facts, State};
 pub use init::Init;
 
@@ -186,7 +186,7 @@ impl Transaction {
         }
         let is_late = self.facts.state == State::Ongoing;
         if is_late {
-            let next = self.fenced(now, fresh)?;
+            let next = self.aborted_recoverably(now, fresh)?;
             self.write(next, None, out);
         } else {
             self.complete(now, out);

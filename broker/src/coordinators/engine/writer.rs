@@ -11,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::batch::Compression;
 use protocol::batch::builder::BatchBuilder;
-use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
+use protocol::batch::records::Header;
+use protocol::{ErrorCode, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use runtime::sync::Notify;
 use storage::TransactionEnd;
 
@@ -19,7 +20,7 @@ use crate::partitions::append::{Appending, until_committed};
 use crate::partitions::partition::{Acks, Author};
 use crate::shard::Shard;
 
-pub(crate) use state_machines::{Key, Records};
+pub(crate) use state_machines::{Key, Records, TOPIC_ID_HEADER};
 
 /// A batch that has so many bytes takes no further entries.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -161,8 +162,12 @@ async fn append<T>(
     }
     let now_ms = shard.world.wall_ms();
     let too_large = |_error| ErrorCode::UnknownServerError;
-    for (key, value) in entries.iter().flat_map(|entry| entry.records.each()) {
-        builder.append(Some(key), value, &[], now_ms).map_err(too_large)?;
+    for Entry { records, .. } in entries {
+        for (index, (key, value)) in records.each().enumerate() {
+            let id = records.topic_id(index).map(TopicId::get);
+            let header = id.as_ref().map(|id| Header { key: TOPIC_ID_HEADER, value: Some(id) });
+            builder.append(Some(key), value, header.as_slice(), now_ms).map_err(too_large)?;
+        }
     }
     let mut bytes = Vec::new();
     builder.build(&mut bytes).map_err(too_large)?;

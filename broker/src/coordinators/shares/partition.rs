@@ -178,6 +178,11 @@ impl SharePartition {
         !matches!(*self.phase.borrow(), Phase::Over(_)) && self.partition.serves_clients()
     }
 
+    /// Whether its state is loaded and it goes on.
+    pub(super) fn is_loaded(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Serving(_)) && self.partition.serves_clients()
+    }
+
     /// Waits until the state was read.
     ///
     /// # Errors
@@ -271,7 +276,7 @@ impl SharePartition {
             match keeper::write(shard, &self.key, (epoch, self.state_epoch.get()), kept).await {
                 Ok(()) => self.written.set(changes),
                 Err(code) => {
-                    tracing::warn!(group = %self.key.group, partition = %self.key.partition, %code,
+                    tracing::warn!(group = ?self.key.group, partition = %self.key.partition, %code,
                         "the state of a share group cannot be written; it is read again");
                     *self.phase.borrow_mut() = Phase::Over(code);
                 }

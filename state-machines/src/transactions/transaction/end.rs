@@ -18,6 +18,10 @@ pub struct End {
     pub connected: Nanos,
 }
 
+/// The result of an EndTxn that arrived on an older connection than its transaction used. The code
+/// is never sent: the broker closes the connection, and a live client retries on a new one.
+pub const STALE_CONNECTION: ErrorCode = ErrorCode::NetworkException;
+
 /// What becomes of the request.
 enum Verdict {
     Ends,
@@ -105,6 +109,9 @@ impl Transaction {
     /// A request that was held up on the way could decide about a later transaction (KAFKA-17754). A client gives up the
     /// connection of a request that it no longer waits for: what comes by an older connection than the one over which the
     /// transaction has grown is not meant for it.
+    ///
+    /// Connection pools and proxies also send valid requests on older connections, so the producer
+    /// is not fenced: see [`STALE_CONNECTION`].
     fn judge_classic(&self, request: End) -> Verdict {
         let facts = &self.facts;
         if request.producer.id != facts.producer {
@@ -115,7 +122,7 @@ impl Transaction {
         }
         match (facts.state, request.committed) {
             (State::Ongoing, _) if request.connected < self.connected => {
-                Verdict::Refused(ErrorCode::ProducerFenced)
+                Verdict::Refused(STALE_CONNECTION)
             }
             (State::Ongoing, _) => Verdict::Ends,
             (State::PrepareCommit, true) | (State::PrepareAbort, false) => {
@@ -129,6 +136,16 @@ impl Transaction {
     /// The open transaction is aborted without its producer, whose epoch counts no more.
     pub(super) fn fenced(&self, now: Now, fresh: Option<i64>) -> Result<Facts, NeedsId> {
         self.ended(now, (false, self.facts.version), true, fresh)
+    }
+
+    /// Like [`Self::fenced`] when no other producer takes over: the current one may recover by
+    /// sending InitProducerId with its epoch (KIP-360).
+    pub(super) fn aborted_recoverably(
+        &self,
+        now: Now,
+        fresh: Option<i64>,
+    ) -> Result<Facts, NeedsId> {
+        Ok(Facts { last_epoch: self.facts.epoch, ..self.fenced(now, fresh)? })
     }
 
     fn ended(
