@@ -175,10 +175,7 @@ impl Server {
         let mut next = |name: &str| attributes.next().and_then(|it| it.strip_prefix(name));
         let user = next("n=").and_then(name_of).ok_or(ScramError::Malformed)?;
         let nonce = next("r=").filter(|it| !it.is_empty()).ok_or(ScramError::Malformed)?;
-        // Kafka's tokens come this way.
-        if attributes.next().is_some() {
-            return Err(ScramError::Unsupported);
-        }
+        attributes.try_for_each(check_extension)?;
         let allowed = match authorization.strip_prefix("a=") {
             Some(name) => name_of(name).as_deref() == Some(user.as_str()),
             None => authorization.is_empty(),
@@ -300,6 +297,19 @@ fn text(message: &[u8]) -> Result<&str, ScramError> {
     std::str::from_utf8(message).map_err(|_other| ScramError::Malformed)
 }
 
+/// Unknown optional extensions are ignored (RFC 5802, section 7). Mandatory ones (`m`) and Kafka's
+/// delegation tokens (`tokenauth=true`, KIP-48) are not supported.
+fn check_extension(extension: &str) -> Result<(), ScramError> {
+    let (name, value) = extension.split_once('=').ok_or(ScramError::Malformed)?;
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        return Err(ScramError::Malformed);
+    }
+    if name == "m" || name == "tokenauth" && value.eq_ignore_ascii_case("true") {
+        return Err(ScramError::Unsupported);
+    }
+    Ok(())
+}
+
 /// A name with its commas and equals signs.
 fn name_of(escaped: &str) -> Option<String> {
     let mut parts = escaped.split('=');
@@ -351,6 +361,23 @@ mod tests {
     }
 
     #[test]
+    fn optional_extensions_are_ignored_but_covered_by_the_proof() {
+        for extensions in [",tokenauth=false", ",tokenauth=false,trace=a=b"] {
+            let password = Secret::new("pencil".to_owned());
+            let (mut client, first) = Client::begin(ScramMechanism::Sha256, "user", &password);
+            let first = format!("{first}{extensions}");
+            let (server, challenge) = begin(first.as_bytes(), Some(pencil())).unwrap();
+            client.bare.push_str(extensions);
+            let (proof, expected) = client.prove(challenge.as_bytes()).unwrap();
+            assert_eq!(server.finish(proof.as_bytes()), Ok(expected));
+
+            let tampered = [FIRST, extensions.as_bytes()].concat();
+            let (server, _) = begin(&tampered, Some(pencil())).unwrap();
+            assert_eq!(server.finish(LAST.as_bytes()), Err(ScramError::Wrong));
+        }
+    }
+
+    #[test]
     fn a_wrong_proof_and_a_user_who_is_not_there_get_one_answer() {
         let wrong = LAST.replace("dHz", "eHz");
         let (server, _) = begin(FIRST, Some(pencil())).unwrap();
@@ -375,6 +402,10 @@ mod tests {
             (b"n,,n=\xff,r=x", ScramError::Malformed),
             (b"p=tls-unique,,n=a,r=x", ScramError::Unsupported),
             (b"n,,n=a,r=x,tokenauth=true", ScramError::Unsupported),
+            (b"n,,n=a,r=x,a=b,tokenauth=TRUE", ScramError::Unsupported),
+            (b"n,,n=a,r=x,m=mandatory", ScramError::Unsupported),
+            (b"n,,n=a,r=x,tokenauth", ScramError::Malformed),
+            (b"n,,n=a,r=x,=b", ScramError::Malformed),
         ] {
             assert_eq!(begin(message, None).err(), Some(error), "{message:?}");
         }
