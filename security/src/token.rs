@@ -170,16 +170,24 @@ fn is_known(algorithm: &str) -> bool {
 impl Key {
     fn read(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
-        let bytes = |name: &str| text(name).and_then(base64::decode_url);
+        // Some issuers encode a signed big integer, which can have a leading zero byte (RFC 7518,
+        // section 6.3.1.1) or be shorter than a coordinate.
+        let integer = |name: &str| -> Option<Vec<u8>> {
+            let bytes = text(name).and_then(base64::decode_url)?;
+            Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
+        };
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
         let point = |size: usize| {
-            let (x, y) = (bytes("x")?, bytes("y")?);
-            (x.len() == size && y.len() == size).then(|| [&[4][..], &x, &y].concat())
+            let coordinate = |name| {
+                let value = integer(name).filter(|value| !value.is_empty())?;
+                Some([vec![0; size.checked_sub(value.len())?], value].concat())
+            };
+            Some([vec![4], coordinate("x")?, coordinate("y")?].concat())
         };
         let material = match (text("kty")?, text("crv")) {
-            ("RSA", _) => Material::Rsa { modulus: bytes("n")?, exponent: bytes("e")? },
+            ("RSA", _) => Material::Rsa { modulus: integer("n")?, exponent: integer("e")? },
             ("EC", Some("P-256")) => Material::P256(point(32)?),
             ("EC", Some("P-384")) => Material::P384(point(48)?),
             _ => return None,
@@ -339,6 +347,45 @@ mod tests {
             issuer.keys("2").check(&rotated, &expected, 950_000).map(|it| it.user).as_deref(),
             Ok("alice")
         );
+    }
+
+    #[test]
+    fn leading_zero_bytes_in_a_key_are_ignored() {
+        // A throwaway 2048-bit key and a token signed with it, both made with OpenSSL.
+        const MODULUS: &str = "\
+            vmVgXBD-ec6Fq158g6Apj3W3ZzbT7Bfk6KFtU8dnQUAezN7Hp4Y2kfkenE74IaxXw9mZ0ey5wQsMVQrXVhxK\
+            xit5vmSv38OdJiPxviPZ2LdWzl8tmVfbFITerQbpRSJ8nIDwJrmwJm0TC0F-fg71ANVUEKn5QqwzB2bHXhDu\
+            ZEGWLW-yOxfvdeybF4T6LtunGhID_aa9A5kkGcAmZFVe_NspNltn700w2YsPXFMyzELzEjt6DmR9k4aKdpTc\
+            DHpyPpIu2NiWPn4RRXCLoVgRR-cjeHCQGN68plD4r3Hr9CHb8mqNWSD2ieTxeCVmRb2IdreHU4ngijC73EOJ\
+            juqwMQ";
+        const TOKEN: &str = "\
+            eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJhbGljZSIsImV4cCI6MTAwMH0.dxhlmEvnE3EqiD2Ik3x9fpodfUk\
+            VZMkshOGOC1DiIYy-8qQq056zM3gQeHBO7cLqnCJxUGET4mw9sM-3VzwmGv_AEh7Uv8urgjOiiOZoHIJ8tQN\
+            uFe-Mod_FjzMDQdtATwfpmJyTgJPDJjLSkyyh5tM7VdWkDy3sM7t9BBgtPX60iN-u3wOE_gJva7aLGqnViUE\
+            m4Pwh18YHFu31o7nLP6uhRjeKIAx3FgMttuA9xb7utnbix0GMpwmCUJb0Cj0n113UmQN6vK4xDA8a7luMfyH\
+            A3hHUyHvFLrhsG_QhQ5ITesrymVkjGt74AkjKiauNhOeZn3eU018GmGXsMoq9yA";
+        let expected = Expected {
+            issuer: None,
+            audience: Vec::new(),
+            subject_claim: "sub".to_owned(),
+            skew_s: 0,
+        };
+        let user = |key: Value, token: &Secret| {
+            let keys = KeySet::parse(serde_json::json!({ "keys": [key] }).to_string().as_bytes());
+            keys.unwrap().check(token, &expected, 0).unwrap().user
+        };
+        let issuer = Issuer::new();
+        let (x, y) = issuer.0.public_key().as_ref()[1..].split_at(32);
+        let claims = serde_json::json!({ "sub": "bob", "exp": 1000 });
+        let ec_token = issuer.token(&serde_json::json!({ "alg": "ES256" }), &claims);
+        let modulus = base64::decode_url(MODULUS).unwrap();
+        for zeros in [&[][..], &[0]] {
+            let pad = |bytes: &[u8]| url(&[zeros, bytes].concat());
+            let rsa = serde_json::json!({ "kty": "RSA", "n": pad(&modulus), "e": pad(&[1, 0, 1]) });
+            assert_eq!(user(rsa, &Secret::new(TOKEN.to_owned())), "alice");
+            let ec = serde_json::json!({ "kty": "EC", "crv": "P-256", "x": pad(x), "y": pad(y) });
+            assert_eq!(user(ec, &ec_token), "bob");
+        }
     }
 
     #[test]
