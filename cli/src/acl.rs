@@ -117,7 +117,7 @@ pub(crate) struct RuleArgs {
     /// What: read, write, create, delete, alter, describe, alter-configs, describe-configs, all ...
     #[arg(long, value_name = "OPERATION,...", value_delimiter = ',', value_parser = operation)]
     operation: Vec<Operation>,
-    /// From which address [default: any].
+    /// From which IP address, or range such as 10.0.0.0/8 [default: any].
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
 }

@@ -17,6 +17,7 @@ mod ask;
 mod audit;
 mod commands;
 mod hiding;
+mod hosts;
 pub(crate) mod members;
 mod users;
 

@@ -11,8 +11,10 @@ use std::ops::Bound;
 mod any;
 mod fields;
 mod filter;
+mod host;
 
 pub use filter::{AclFilter, PatternFilter};
+pub(in crate::metadata) use host::AddressRange;
 
 /// Names every resource of a kind, every host, and after `User:` every user.
 pub const ANY: &str = "*";
@@ -155,7 +157,7 @@ pub struct Acl {
 pub struct Entry {
     /// Whom it is about, such as `User:alice`; `User:*` is everybody.
     pub principal: String,
-    /// The address they connect from; `*` is any.
+    /// The client's IP address, a range of addresses in CIDR notation, or `*` for any.
     pub host: String,
     /// What they want to do.
     pub operation: Operation,
@@ -322,17 +324,11 @@ fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<E
     found
 }
 
-/// An IPv6 address has many spellings: rules that come from Kafka have all eight groups.
-fn is_same_host(rule: &str, host: &str) -> bool {
-    let address = |text: &str| text.parse().ok().map(|it: std::net::IpAddr| it.to_canonical());
-    rule == host || rule.contains(':') && address(rule).is_some_and(|it| address(host) == Some(it))
-}
-
 impl Entry {
     /// Whether it is about somebody.
     fn is_about(&self, subject: Subject<'_>) -> bool {
         (self.principal == subject.principal || self.principal == EVERYBODY)
-            && (self.host == ANY || is_same_host(&self.host, subject.host))
+            && (self.host == ANY || host::matches(&self.host, subject.host))
     }
 
     /// Whether it says anything about an operation.

@@ -2,7 +2,7 @@
 
 use super::{Draft, Refusal};
 use crate::ErrorCode;
-use crate::metadata::acl::{ANY, Acl, AclFilter, CLUSTER, ResourceType};
+use crate::metadata::acl::{ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
 use crate::metadata::record::Record;
 
 /// How many rules one request may add or remove, as in Kafka.
@@ -76,8 +76,14 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
              principal name)"
         ));
     }
-    if acl.entry.host != ANY && acl.entry.host.is_empty() {
-        return refuse("A rule needs a host; '*' is any.");
+    // Kafka stores the following too, but no client can match them: a DENY would have no effect.
+    if principal.strip_prefix("User:").is_none_or(str::is_empty) {
+        return refuse("The principal of an ACL must be 'User:NAME' or 'User:*'.");
+    }
+    if acl.entry.host != ANY && AddressRange::parse(&acl.entry.host).is_none() {
+        return refuse(
+            "The host of an ACL must be an IP address, a range in CIDR notation or '*'.",
+        );
     }
     if [&acl.name, principal, &acl.entry.host].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
         return refuse("A name in a rule is too long.");
