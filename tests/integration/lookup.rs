@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use protocol::batch::Compression;
+use protocol::batch::builder::BatchBuilder;
 use protocol::kafka::Api;
 use protocol::kafka::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -93,6 +95,59 @@ fn offsets_are_found_by_time_and_place_in_every_version() {
     }
     assert_eq!(offset(&mut client, 11, -1, 5).0, ErrorCode::UnknownLeaderEpoch);
     assert_eq!(offset(&mut client, 11, -1, 0).0, ErrorCode::None);
+}
+
+/// A compressed batch whose header has `stated_max` as its max timestamp.
+fn misstated(codec: Compression, stated_max: i64, timestamps: &[i64], value: &[u8]) -> Vec<u8> {
+    let (mut builder, mut bytes) = (BatchBuilder::new(codec), Vec::new());
+    for timestamp in timestamps {
+        builder.append(None, Some(value), &[], *timestamp).unwrap();
+    }
+    builder.build(&mut bytes).unwrap();
+    tests::batch::put(&mut bytes, tests::batch::MAX_TIMESTAMP, &stated_max.to_be_bytes());
+    tests::batch::sign(&mut bytes);
+    bytes
+}
+
+#[test]
+fn compressed_batches_that_understate_their_max_timestamp_are_found_by_time() {
+    let mut server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
+    let starts = (0..4).map(|number| (3 * number, NOW + 100 * number));
+    for (codec, (first, time)) in Compression::ALL[1..].iter().zip(starts.clone()) {
+        let stated_max = if *codec == Compression::Lz4 { time - 1 } else { -1 };
+        send(&mut client, "t", &misstated(*codec, stated_max, &[time, time + 40, time + 20], b"v"));
+        assert_eq!(offset(&mut client, 7, -3, -1), (ErrorCode::None, first + 1, time + 40, 0));
+    }
+    // Too large to decompress: it is stored all the same, under its first timestamp.
+    send(&mut client, "t", &misstated(Compression::Zstd, -1, &[NOW + 900], &vec![0; 900_000]));
+    send(&mut client, "t", &misstated(Compression::Zstd, -1, &[NOW + 950], &vec![0; 4 << 20]));
+    server.kill_and_restart();
+    let mut client = server.connect();
+    for (first, time) in starts {
+        assert_eq!(offset(&mut client, 7, time + 10, -1).1, first + 1);
+    }
+    assert_eq!(offset(&mut client, 7, NOW + 901, -1).1, 13);
+}
+
+#[test]
+fn recompression_corrects_the_max_timestamp() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    assert_eq!(client.create("t", 1, &[("compression.type", "zstd")]), ErrorCode::None);
+    send(&mut client, "t", &misstated(Compression::Gzip, NOW + 5, &[NOW, NOW + 20, NOW + 5], b"v"));
+    assert_eq!(offset(&mut client, 7, NOW + 10, -1), (ErrorCode::None, 1, NOW + 20, 0));
+}
+
+#[test]
+fn an_unset_max_timestamp_does_not_bypass_timestamp_validation() {
+    let server = Server::start(&[]);
+    let mut wire = tests::wire::Wire::connect(server.plan.kafka).unwrap();
+    assert_eq!(wire.create_topic("t", 1, &[]).unwrap(), 0);
+    let (error, _) =
+        wire.produce("t", 0, &misstated(Compression::Gzip, -1, &[NOW, 1 << 50], b"v")).unwrap();
+    assert_eq!(error, ErrorCode::InvalidTimestamp.code().into());
 }
 
 #[test]

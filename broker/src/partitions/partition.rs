@@ -246,15 +246,16 @@ impl Partition {
         if protocol::mutation::on(21) {
             std::hint::black_box(records.to_vec());
         }
-        let (batch, max_timestamp) = checked(records, Inspect::of(&config))?;
+        let (batch, mut max_timestamp) = checked(records, Inspect::of(&config))?;
         if batch.is_transactional() {
             self.check_transaction(shard.world.now(), &batch, author)?;
         }
         let recompressed;
         let batch = match settings::codec(&config) {
             Some((codec, level)) if codec != batch.compression() => {
-                recompressed = recompress(&batch, codec, level)?;
-                memory = None;
+                let actual_max;
+                (recompressed, actual_max) = recompress(&batch, codec, level)?;
+                (memory, max_timestamp) = (None, Some(actual_max));
                 checked(&recompressed, Inspect::default())?.0
             }
             _ => batch,
@@ -333,11 +334,22 @@ fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i6
         let corrupt = |error: DecompressError| Refusal::new(error.code(), error.to_string());
         // Its frame must be one that every consumer can read.
         check_framing(batch.compression(), packed).map_err(corrupt)?;
-        if !want.keys && want.bytes_max.is_none() {
+        let topic_needs_records = want.keys || want.bytes_max.is_some();
+        // Older sarama versions leave the max timestamp at -1. A wrong value that is not below
+        // the first timestamp could only be detected by decompressing every batch.
+        let first_timestamp = batch.header().base_timestamp();
+        if !topic_needs_records && batch.max_timestamp() >= first_timestamp.max(0) {
             return Ok((batch, None));
         }
-        unpacked =
-            decompress(batch.compression(), packed, output_limit(packed.len())).map_err(corrupt)?;
+        unpacked = match decompress(batch.compression(), packed, output_limit(packed.len())) {
+            // The batch may be valid, so store it with the best lower bound.
+            Err(DecompressError::TooLarge { .. } | DecompressError::Unsupported(_))
+                if !topic_needs_records =>
+            {
+                return Ok((batch, Some(first_timestamp)));
+            }
+            unpacked => unpacked.map_err(corrupt)?,
+        };
         let walk = batch.walk_decompressed(&unpacked);
         if walk.is_ok()
             && let Some(most) = want.bytes_max

@@ -16,15 +16,16 @@ use crate::partitions::partition::Refusal;
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
 
 /// The same records under `codec`. Whatever is inside is looked at, since it must be unpacked anyway.
+/// Also returns the records' largest timestamp, which the header may misstate.
 pub(crate) fn recompress(
     batch: &CheckedBatch<'_>,
     codec: Compression,
     level: Option<i32>,
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<(Vec<u8>, i64), Refusal> {
     let packed = batch.record_bytes();
     let records = decompress(batch.compression(), packed, output_limit(packed.len()))
         .map_err(|error| Refusal::new(error.code(), error.to_string()))?;
-    batch
+    let walk = batch
         .walk_decompressed(&records)
         .map_err(|error| Refusal::new(ErrorCode::InvalidRecord, error.to_string()))?;
 
@@ -41,7 +42,7 @@ pub(crate) fn recompress(
     out[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     let crc = crc32c(&out[CRC_COVERS_FROM..]);
     out[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
-    Ok(out)
+    Ok((out, walk.max_timestamp))
 }
 
 #[cfg(test)]
@@ -69,7 +70,7 @@ mod tests {
             builder.build(&mut bytes).unwrap();
             let batch = RawBatch(&bytes).check_produced().unwrap();
             for to in codecs {
-                let changed = recompress(&batch, to, None).unwrap();
+                let (changed, _) = recompress(&batch, to, None).unwrap();
                 let changed = RawBatch(&changed).check_produced().unwrap();
                 assert_eq!(changed.compression(), to, "{from:?}");
                 let records = |batch: &CheckedBatch<'_>| {
