@@ -284,7 +284,13 @@ impl Cluster {
             match place {
                 Some(Place::Connected(peer)) if peer.is_alive() => return Ok(peer),
                 Some(Place::Connecting(done)) => done.notified().await,
-                Some(Place::Connected(_)) | None => break,
+                Some(Place::Connected(_)) => {
+                    // Closing the connection is how a broker reports a failed produce with acks=0,
+                    // for example because it is no longer the leader.
+                    shared.topics.borrow_mut().values_mut().for_each(|it| it.is_stale = true);
+                    break;
+                }
+                None => break,
             }
         }
         let done = Rc::new(Notify::new());

@@ -4,6 +4,7 @@
 //! are about the protocol against Apache Kafka.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests fail as tests do")]
 
+mod acks_zero;
 mod admin;
 mod batches;
 mod client_quotas;

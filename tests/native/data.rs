@@ -209,6 +209,19 @@ fn acks_0_has_no_answer() {
 }
 
 #[test]
+fn a_failed_produce_with_acks_0_closes_the_connection() {
+    let topic = Peer::greeted().create("data-acks-zero", 2);
+    let mut corrupt = batch(&["x"], 1_000);
+    *corrupt.last_mut().unwrap() ^= 1;
+    // One partition on each shard, and one that does not exist.
+    for (index, records) in [(0, corrupt.clone()), (1, corrupt), (2, batch(&["x"], 1_000))] {
+        let mut peer = Peer::greeted();
+        send(&mut peer, 0, &[(part(topic, index), records)]);
+        assert!(peer.is_closed(), "partition {index}");
+    }
+}
+
+#[test]
 fn a_fetch_waits_for_records() {
     let mut reader = Peer::greeted();
     let topic = reader.create("data-wait", 2);

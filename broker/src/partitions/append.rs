@@ -193,14 +193,21 @@ impl Appending {
         for (home, parcels) in std::mem::take(&mut self.parcels) {
             let slots = parcels.iter().map(|parcel| parcel.slot).collect();
             let (acks, author, patience) = (self.acks, self.author, self.patience);
+            if acks == Acks::None {
+                // The client cannot retry a batch that finds the store full, so wait for capacity
+                // first. The order holds because its connection waits for these outcomes.
+                let outcomes = shard.send(home, move |shard: Rc<Shard>| async move {
+                    shard.room().await;
+                    let mut there = Self::new(acks, author);
+                    there.append_parcels(&shard, parcels);
+                    there.outcomes
+                });
+                self.remote.push((outcomes, slots));
+                continue;
+            }
             let answer = shard.send(home, move |shard: Rc<Shard>| {
                 let mut there = Self { patience, ..Self::new(acks, author) };
-                for parcel in parcels {
-                    let Parcel { partition, records, is_bulk, .. } = parcel;
-                    let memory = is_bulk.then_some(&records);
-                    let outcome = there.append_here(&shard, partition, &records, memory);
-                    there.outcomes.push(outcome);
-                }
+                there.append_parcels(&shard, parcels);
                 async move {
                     there.settle(&shard).await;
                     // Nobody could wait for room before these were appended: the answer waits.
@@ -210,6 +217,20 @@ impl Appending {
             });
             self.remote.push((answer, slots));
         }
+    }
+
+    fn append_parcels(&mut self, shard: &Shard, parcels: Vec<Parcel>) {
+        for Parcel { partition, records, is_bulk, .. } in parcels {
+            let outcome = self.append_here(shard, partition, &records, is_bulk.then_some(&records));
+            self.outcomes.push(outcome);
+        }
+    }
+
+    /// For acks=0: waits until other shards have appended their batches, but not for the disk.
+    pub(crate) async fn settle_unacknowledged(&mut self, shard: &Rc<Shard>) {
+        debug_assert_eq!(self.acks, Acks::None);
+        self.ticket = None;
+        self.settle(shard).await;
     }
 
     /// Whether every outcome is final.
@@ -222,7 +243,7 @@ impl Appending {
 
     /// Waits until everything that was appended is on disk, or known not to be.
     pub(crate) async fn settle(&mut self, shard: &Rc<Shard>) {
-        if self.settled || self.acks == Acks::None {
+        if self.settled {
             return;
         }
         if let Some(ticket) = self.ticket
@@ -249,7 +270,7 @@ impl Appending {
             }
         }
         self.settled = true;
-        if self.ordered_at > Nanos::ZERO {
+        if self.ordered_at > Nanos::ZERO && self.acks != Acks::None {
             shard.metrics.time(Stage::ProduceDurable, shard.world.now().since(self.ordered_at));
         }
         let refused = self.outcomes.iter().filter(|outcome| outcome.is_err()).count();

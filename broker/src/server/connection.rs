@@ -10,6 +10,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
+use std::hash::Hash;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::pin;
@@ -26,6 +27,7 @@ use security::nodes::Nodes;
 use security::stream::{Receiver, Sender};
 
 use crate::partitions::answer::Answer;
+use crate::partitions::append::Appending;
 use crate::partitions::read::patience::Patience;
 use crate::partitions::replicate::session::Session;
 use crate::server::account::{Account, may_connect};
@@ -42,11 +44,14 @@ use intake::{Front, Intake};
 pub(crate) mod census;
 pub(crate) mod handshake;
 mod intake;
+mod log_limiter;
 pub(crate) mod registry;
 
 /// Answers sent with one system call at most, and their bytes.
 const GATHER_ANSWERS: usize = 64;
 const GATHER_BYTES: usize = 1 << 20;
+/// How often a failed produce with acks=0 is logged for one address and error.
+const ACKS_ZERO_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the reader and the writer of a connection share.
 pub(crate) struct Connection {
@@ -108,8 +113,10 @@ struct Sent {
 pub(crate) enum Handled {
     /// An answer is owed; `stage` is the histogram that times it.
     Owe(Pending, Stage),
-    /// The request has no answer (produce with acks=0).
+    /// The request has no response.
     Silent,
+    /// A produce with acks=0: it has no response, and a failure closes the connection.
+    Unacknowledged(Box<Appending>),
     /// As [`Handled::Owe`], and the connection ends behind it.
     Last(Pending, Stage),
     /// The peer does not keep to the protocol, for this reason.
@@ -333,6 +340,9 @@ impl Connection {
         match handled {
             Handled::Owe(pending, stage) => self.owe(pending, stage, arrived),
             Handled::Silent => {}
+            Handled::Unacknowledged(appending) => {
+                return Box::pin(self.finish_unacknowledged(appending, arrived)).await;
+            }
             Handled::Last(pending, stage) => {
                 self.owe(pending, stage, arrived);
                 return Err(String::new());
@@ -340,6 +350,37 @@ impl Connection {
             Handled::Close(reason) => return Err(reason.to_owned()),
         }
         Ok(())
+    }
+
+    /// Waits until the batches of a produce with acks=0 are appended on every shard. The client
+    /// does not wait for responses, so not reading its next request is the only backpressure. As
+    /// in Kafka, a failure closes the connection, which makes the client refresh its metadata.
+    async fn finish_unacknowledged(
+        &self,
+        mut appending: Box<Appending>,
+        arrived: Nanos,
+    ) -> Result<(), String> {
+        let shard = &self.shard;
+        appending.settle_unacknowledged(shard).await;
+        shard.metrics.time(Stage::ProduceTotal, shard.world.now().since(arrived));
+        let Some(error) = appending.outcomes().iter().find_map(|it| it.as_ref().err()) else {
+            return Ok(());
+        };
+        shard.metrics.add(Count::AcksZeroFailed, 1);
+        if self.may_log((self.peer.ip(), error.code.code()), ACKS_ZERO_LOG_INTERVAL) {
+            tracing::warn!(
+                peer = %self.peer,
+                error = %error.code,
+                detail = error.message.as_deref(),
+                "produce with acks=0 failed; its records are lost and the connection is closed"
+            );
+        }
+        Err(String::new())
+    }
+
+    /// Whether to log a line about `key`: true once per `interval` in the whole broker.
+    pub(crate) fn may_log(&self, key: impl Hash, interval: Duration) -> bool {
+        self.shard.registry.census.log_limiter.allows(key, self.shard.world.now(), interval)
     }
 
     fn owe(&self, pending: Pending, stage: Stage, arrived: Nanos) {

@@ -102,6 +102,8 @@ counters! {
         "Bytes of record batches appended.";
     ProduceRefused "corelog_produce_refused_total"
         "Partitions of produce requests answered with an error.";
+    AcksZeroFailed "corelog_produce_acks_zero_failed_total"
+        "Produce requests with acks=0 that failed, each of which closed its connection.";
     FetchRequests "corelog_fetch_requests_total"
         "Fetch requests.";
     FetchBytes "corelog_fetch_bytes_total"

@@ -292,6 +292,23 @@ fn acks_zero_is_delivered_when_it_left() {
 }
 
 #[test]
+fn acks_zero_refreshes_metadata_when_the_broker_closes_the_connection() {
+    story(11, async |fake, cluster| {
+        let config = ProducerConfig { acks: Acks::None, ..quick() };
+        let producer = Producer::new(&cluster, config).unwrap();
+        send_numbers(&producer, 1).await;
+        cluster.world().sleep(Duration::from_millis(50)).await;
+        let before = fake.count(Api::Metadata);
+        fake.plan_produces(vec![Fault::Close]);
+        for _ in 0..3 {
+            send_numbers(&producer, 1).await;
+            cluster.world().sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(fake.count(Api::Metadata), before + 1);
+    });
+}
+
+#[test]
 fn keys_choose_partitions_and_a_missing_topic_is_created() {
     story(12, async |fake, cluster| {
         let config = ProducerConfig { compression: Compression::Zstd, ..quick() };

@@ -4,6 +4,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
+use super::log_limiter::LogLimiter;
+
 /// Addresses are counted by their hash, so that this needs no lock and does not grow. Two that share
 /// a place share its limit; which ones do, nobody outside can know.
 const PLACES: usize = 8_192;
@@ -14,13 +16,19 @@ pub(crate) struct Census {
     total: AtomicUsize,
     by_address: Box<[AtomicU32]>,
     hasher: RandomState,
+    pub(super) log_limiter: LogLimiter,
 }
 
 impl Census {
     /// Nobody is connected.
     pub(crate) fn new() -> Self {
         let by_address = (0..PLACES).map(|_| AtomicU32::new(0)).collect();
-        Self { total: AtomicUsize::new(0), by_address, hasher: RandomState::new() }
+        Self {
+            total: AtomicUsize::new(0),
+            by_address,
+            hasher: RandomState::new(),
+            log_limiter: LogLimiter::new(),
+        }
     }
 
     /// Counts a connection in, unless the broker or its address has as many as it may: `most` of all, and of `ip`.

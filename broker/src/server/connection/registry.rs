@@ -38,7 +38,7 @@ pub(crate) struct Registry {
     /// The last connection has left.
     empty: Notify,
     /// The connections of all shards.
-    census: Arc<Census>,
+    pub(super) census: Arc<Census>,
 }
 
 struct Entry {

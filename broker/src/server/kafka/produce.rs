@@ -169,7 +169,7 @@ fn append(
     let frame_bytes = request.frame.len();
     let held_back_ms = request.held_back(|account, now| account.produced(now, frame_bytes));
     if acks == Some(Acks::None) {
-        return Handled::Silent;
+        return Handled::Unacknowledged(Box::new(appending));
     }
     let reply = Reply { topics, held_back_ms, request: request.without_body() };
     Handled::Owe(

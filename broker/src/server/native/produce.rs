@@ -60,7 +60,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
         account.produced(shard.world.now(), request.bytes.len());
     }
     if acks == Some(Acks::None) {
-        return Ok(Handled::Silent);
+        return Ok(Handled::Unacknowledged(Box::new(appending)));
     }
     let correlation = request.frame.correlation();
     let reply = Reply { shard: Rc::clone(shard), correlation, partitions };
