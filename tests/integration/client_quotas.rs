@@ -32,6 +32,8 @@ use crate::fixture::is_foreign;
 use crate::share_groups::find_home;
 use crate::wire::{Client, Server};
 
+mod enforcement;
+
 const TOPIC: &str = "orders";
 /// Bytes a second, and of one request.
 const RATE: f64 = 2_000_000.0;

@@ -80,6 +80,13 @@ impl Found {
             preferred: None,
         }
     }
+
+    /// Drops the records and keeps the offsets and the error.
+    pub(crate) fn remove_records(&mut self) {
+        self.pieces.clear();
+        self.aborted.clear();
+        self.bytes = 0;
+    }
 }
 
 /// A [`Found`] that can travel between shards: its records are copied out of the cache.
@@ -115,7 +122,6 @@ pub(crate) async fn read(
         let failed = found.iter().any(|found| found.error != ErrorCode::None);
         let is_over = now >= deadline || shard.is_stopping() || client.has_left();
         if failed || bytes >= bounds.min_bytes as usize || is_over {
-            shard.metrics.add(Count::FetchBytes, bytes as u64);
             loan.release(loan.units().saturating_sub(bytes as u64));
             return (found, Some(loan));
         }

@@ -12,10 +12,13 @@ use protocol::metadata::control::Refusal;
 use protocol::metadata::quota::{Entity, Named, QuotaKey, Quotas};
 use runtime::Nanos;
 
+use crate::partitions::read::{Bounds, Found};
 use crate::server::caller::Principal;
 use crate::shard::Shard;
 use crate::shard::budgets::Budget;
 use crate::shard::quota::refusal;
+
+pub(crate) mod mutations;
 
 /// How long a client is held back at a time because its requests take too much of a core, as in Kafka: it must not take the
 /// broker for dead. The rest is held back with its next request.
@@ -79,30 +82,43 @@ impl Account {
 
     /// Bytes were received to be written; how long the client is held back for all that this request cost.
     pub(crate) fn produced(&self, now: Nanos, bytes: usize) -> Duration {
-        self.charge(self.producing.as_ref(), now, bytes as f64)
-    }
-
-    /// The same for bytes that were read.
-    pub(crate) fn consumed(&self, now: Nanos, bytes: usize) -> Duration {
-        self.charge(self.consuming.as_ref(), now, bytes as f64)
-    }
-
-    /// The same for somebody who must come back within a time. What is left to be paid then counts for the next request.
-    pub(crate) fn consumed_within(&self, now: Nanos, bytes: usize, most: Duration) -> Duration {
-        if let Some(budget) = &self.consuming {
-            self.hold_back(budget.owe(now, bytes as f64).min(most));
+        if let Some(budget) = &self.producing {
+            self.hold_back(budget.charge_with_bounded_debt(now, bytes as f64));
         }
         self.held_back(now)
     }
 
-    /// Whether what was read before is not paid for yet.
-    pub(crate) fn owes_reading(&self, now: Nanos) -> bool {
-        self.consuming.as_ref().is_some_and(|budget| budget.ask(now, 0.0).is_err())
+    /// The most bytes that a fetch should read now: what is left of `consumer_byte_rate`, but at
+    /// least one second's worth, and 0 while the client is over the quota (KAFKA-9677).
+    pub(crate) fn fetch_bytes_max(&self, now: Nanos) -> u32 {
+        let Some(budget) = &self.consuming else { return u32::MAX };
+        let balance = budget.balance(now);
+        if balance < 0.0 { 0 } else { balance.max(budget.per_second()) as u32 }
     }
 
-    fn charge(&self, budget: Option<&Budget>, now: Nanos, cost: f64) -> Duration {
-        if let Some(budget) = budget {
-            self.hold_back(budget.owe(now, cost));
+    /// Limits a fetch to [`Self::fetch_bytes_max`].
+    pub(crate) fn limit_fetch(&self, now: Nanos, bounds: &mut Bounds) {
+        let most = self.fetch_bytes_max(now);
+        bounds.max_bytes = bounds.max_bytes.min(most);
+        bounds.min_bytes = bounds.min_bytes.min(most);
+    }
+
+    /// Charges the records of a fetch. While the client is over its quota, on any connection, the
+    /// records are removed instead and nothing is charged, as in Kafka.
+    pub(crate) fn charge_fetch(&self, now: Nanos, found: &mut [Found]) {
+        let Some(budget) = &self.consuming else { return };
+        let bytes: usize = found.iter().map(|found| found.bytes).sum();
+        if budget.ask(now, bytes as f64).is_err() {
+            found.iter_mut().for_each(Found::remove_records);
+        }
+        self.hold_back(budget.owe(now, 0.0));
+    }
+
+    /// Charges fetched bytes to a client that must come back within a time. What is left to be paid
+    /// then counts for the next request.
+    pub(crate) fn consumed_within(&self, now: Nanos, bytes: usize, most: Duration) -> Duration {
+        if let Some(budget) = &self.consuming {
+            self.hold_back(budget.owe(now, bytes as f64).min(most));
         }
         self.held_back(now)
     }
@@ -138,7 +154,8 @@ impl Account {
 
     fn took(&self, now: Nanos, time: Duration) {
         if let Some(budget) = &self.asking {
-            self.hold_back(budget.owe(now, time.as_secs_f64()).min(FOR_TIME_MAX));
+            let wait = budget.charge_with_bounded_debt(now, time.as_secs_f64());
+            self.hold_back(wait.min(FOR_TIME_MAX));
         }
     }
 

@@ -80,6 +80,8 @@ pub(crate) struct Connection {
     pub(crate) client: Rc<Patience>,
     /// Whether a native peer has said who it is.
     pub(crate) greeted: Cell<bool>,
+    /// The client id from a native client's hello, which selects its quotas.
+    pub(crate) native_client_id: OnceCell<Box<str>>,
     /// What a peer that says to be a broker must prove it with.
     pub(crate) challenge: Cell<Option<Challenge>>,
     /// Whether it has.
@@ -168,6 +170,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listene
         pulse,
         client: Rc::default(),
         greeted: Cell::new(false),
+        native_client_id: OnceCell::new(),
         challenge: Cell::new(None),
         is_broker: Cell::new(false),
         nodes,
@@ -417,6 +420,11 @@ impl Connection {
             known.unwrap_or_else(|| Rc::new(Account::open(&self.shard, principal, client_id)));
         self.account.replace(Some(Rc::clone(&account)));
         Some(account)
+    }
+
+    /// [`Self::account`] for a native client.
+    pub(crate) fn native_account(&self) -> Option<Rc<Account>> {
+        self.account(self.native_client_id.get().map_or("", |id| id))
     }
 
     /// Does not read on while the client pays for what it took (KIP-219).

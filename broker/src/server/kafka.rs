@@ -351,7 +351,7 @@ pub(in crate::server) async fn serve_carried(
         arrived,
         caller: connection.caller(),
         client: Rc::clone(&connection.client),
-        account: connection.account(""),
+        account: connection.native_account(),
     };
     let rights = request.rights();
     let answer = match api {

@@ -154,7 +154,8 @@ pub(crate) async fn handle(connection: &Rc<Connection>, bytes: Bytes, arrived: N
     };
     // Brokers have no quotas, also before they have proven what they are.
     let is_free = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
-    let account = if is_free || connection.is_broker.get() { None } else { connection.account("") };
+    let account =
+        if is_free || connection.is_broker.get() { None } else { connection.native_account() };
     let request = Request { connection, shard, bytes: &bytes, frame, arrived, rights, account };
     match serve(&request).await {
         Ok(handled) => handled,

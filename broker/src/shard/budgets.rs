@@ -18,6 +18,9 @@ use crate::shard::quota::BURST;
 const PLACES: usize = 8_192;
 /// How many places are tried for one. If all are in use the last one is shared: its owners have less then, never more.
 const TRIES: usize = 32;
+/// A client that reconnects instead of waiting must not build up hours of throttle time for every
+/// client that shares its quota. Kafka forgets usage when its quota window has passed.
+const CARRIED_DEBT_MAX: Duration = Duration::from_secs(300);
 
 /// The accounts of a whole broker.
 #[derive(Debug)]
@@ -82,6 +85,25 @@ impl Budget {
         self.pay(now, cost, |_wait| true).0
     }
 
+    /// Like [`Self::owe`], but first forgives earlier debt beyond [`CARRIED_DEBT_MAX`].
+    pub(crate) fn charge_with_bounded_debt(&self, now: Nanos, cost: f64) -> Duration {
+        let latest = (now + BURST + CARRIED_DEBT_MAX).get();
+        self.budgets.account(self.owner, now.get()).paid.fetch_min(latest, Ordering::Relaxed);
+        self.owe(now, cost)
+    }
+
+    /// How much can be taken now without being throttled; negative while over the quota.
+    pub(crate) fn balance(&self, now: Nanos) -> f64 {
+        let paid = self.budgets.account(self.owner, now.get()).paid.load(Ordering::Relaxed);
+        let used = Duration::from_nanos(paid.saturating_sub(now.get()));
+        (BURST.as_secs_f64() - used.as_secs_f64()) * self.per_second
+    }
+
+    /// The quota's rate, in its unit per second.
+    pub(crate) fn per_second(&self) -> f64 {
+        self.per_second
+    }
+
     /// Takes what something costs, if anything is left.
     ///
     /// # Errors
@@ -142,6 +164,16 @@ mod tests {
         assert_eq!(of("alice", 200.0).owe(at(0), 100.0), Duration::ZERO);
         // No more than that is ever saved up.
         assert_eq!(of("alice", 100.0).owe(at(1_000), 1_100.0), Duration::from_secs(1));
+    }
+
+    #[test]
+    fn debt_that_was_never_waited_for_is_bounded() {
+        let budgets = Arc::new(Budgets::default());
+        let budget = budgets.of(&named("alice"), QuotaKey::ProducerByteRate, Amount::new(100.0));
+        assert_eq!(budget.balance(at(0)).round() as i64, 1_000);
+        let waits = (0..100).map(|_| budget.charge_with_bounded_debt(at(0), 2_000.0));
+        assert_eq!(waits.max(), Some(CARRIED_DEBT_MAX + Duration::from_secs(20)));
+        assert_eq!(budget.balance(at(319)).round() as i64, -100);
     }
 
     #[test]

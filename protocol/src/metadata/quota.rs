@@ -1,6 +1,7 @@
 //! How much users, clients and addresses may take (KIP-13, KIP-546), and whose figure counts for whom.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 mod fields;
 
@@ -223,7 +224,18 @@ impl Quotas {
             return None;
         }
         let named = |ip| Entity { ip: Some(ip), ..Entity::default() };
+        // An IPv6 address has many spellings; Kafka's tools write all eight groups.
+        let parse = |text: &str| text.parse().ok().map(|it: IpAddr| it.to_canonical());
+        let spelled_differently = || {
+            // Entities without a user and a client id sort first.
+            let addresses = self.0.iter().map_while(|(it, values)| Some((it.ip.as_ref()?, values)));
+            let mut same = addresses.filter(|(named, _)| {
+                named.name().is_some_and(|name| name.contains(':') && parse(name) == parse(ip))
+            });
+            same.find_map(|(_, values)| values.get(&key).copied())
+        };
         self.get(&named(Named::Exactly(ip.to_owned())), key)
+            .or_else(spelled_differently)
             .or_else(|| self.get(&named(Named::Default), key))
     }
 }

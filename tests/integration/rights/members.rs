@@ -33,6 +33,13 @@ impl Peer {
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         Self::over(stream)
     }
+
+    pub(crate) fn connect_with(port: u16, hello: &hello::Request<'_>) -> Self {
+        let mut peer = Self(TcpStream::connect(("127.0.0.1", port)).unwrap());
+        peer.0.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        peer.ask(&[], |encoder| hello.encode(1, encoder).map(<[u8]>::to_vec));
+        peer
+    }
 }
 
 impl<S: Read + Write> Peer<S> {

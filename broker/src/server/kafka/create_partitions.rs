@@ -9,32 +9,25 @@ use protocol::metadata::acl::{Operation, ResourceType};
 use protocol::metadata::control::{AddPartitions, Mode};
 
 use super::{Broken, Request};
-use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
+use crate::server::account::mutations::{Enforcement, apply_within_quota};
 use crate::server::rights::Rights;
 
 /// Adds them; the answer says that they are there on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<CreatePartitionsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
-    let may_change = if body.validate_only { Ok(()) } else { request.may_change() };
-    let before = request.shard.view.image();
     let items = body.topics.iter().map(|topic| {
-        may_change.clone()?;
         rights.check(Operation::Alter, ResourceType::Topic, topic.name)?;
         Ok(command(topic))
     });
     let grow = async |commands| topics::grow(&request.shard, commands, mode).await;
-    let results = carry_out(items, grow).await;
+    let enforcement = Enforcement::for_version(request.version.number, 3);
+    let (shard, account) = (&request.shard, request.account.as_deref());
+    let results = apply_within_quota(shard, account, mode, enforcement, items, grow).await;
     if !body.validate_only {
         request.note(body.topics.iter().map(|topic| topic.name), &results);
-        let grown = body.topics.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        let more = grown.map(|(topic, _)| {
-            let was = before.topic_by_name(topic.name).map_or(0, |known| known.partitions.len());
-            usize::try_from(topic.count).unwrap_or(0).saturating_sub(was)
-        });
-        request.changed(more.sum());
     }
     let results = body.topics.iter().zip(&results).map(|(topic, result)| match result {
         Ok(()) => CreatePartitionsTopicResult {

@@ -10,9 +10,9 @@ use protocol::metadata::config::Described;
 use protocol::metadata::control::{CreatedTopic, Mode, NewTopic, Refusal};
 
 use super::{Broken, Request};
-use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
+use crate::server::account::mutations::{Enforcement, apply_within_quota};
 use crate::server::rights::Rights;
 use crate::shard::settings;
 
@@ -21,20 +21,18 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let body = request.decode::<CreateTopicsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
     let may_all = rights.sees(Operation::Create, ResourceType::Cluster, CLUSTER);
-    let may_change = if body.validate_only { Ok(()) } else { request.may_change() };
     let items = body.topics.iter().map(|topic| {
-        may_change.clone()?;
         if !may_all {
             rights.check(Operation::Create, ResourceType::Topic, topic.name)?;
         }
         Ok(command(topic))
     });
     let create = async |commands| topics::create(&request.shard, commands, mode).await;
-    let results = carry_out(items, create).await;
+    let enforcement = Enforcement::for_version(request.version.number, 6);
+    let (shard, account) = (&request.shard, request.account.as_deref());
+    let results = apply_within_quota(shard, account, mode, enforcement, items, create).await;
     if !body.validate_only {
         request.note(body.topics.iter().map(|topic| topic.name), &results);
-        let created = results.iter().flatten();
-        request.changed(created.map(|it| usize::try_from(it.partitions).unwrap_or(0)).sum());
     }
     let image = request.shard.view.image();
     let layers = settings::layers(&request.shard, &image);

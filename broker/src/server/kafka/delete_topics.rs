@@ -4,13 +4,13 @@ use protocol::kafka::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::DeleteTopic;
+use protocol::metadata::control::{DeleteTopic, Mode};
 use protocol::{ErrorCode, TopicId};
 
 use super::{Broken, Request};
-use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
+use crate::server::account::mutations::{Enforcement, apply_within_quota};
 use crate::server::rights::{Rights, refusal};
 
 /// Deletes them; the answer says that they are gone on every shard.
@@ -31,20 +31,19 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         // Nobody has this id, and that is no secret.
         (None, None) => true,
     };
-    let may_change = request.may_change();
     let items = asked.iter().map(|&(name, id)| match may(name, id) {
-        true => may_change.clone().map(|()| DeleteTopic { name: name.map(str::to_owned), id }),
+        true => Ok(DeleteTopic { name: name.map(str::to_owned), id }),
         false => Err(refusal(ResourceType::Topic)),
     });
     let delete = async |commands| topics::delete(&request.shard, commands).await;
-    let results = carry_out(items, delete).await;
+    let enforcement = Enforcement::for_version(request.version.number, 5);
+    let (shard, account) = (&request.shard, request.account.as_deref());
+    let results = apply_within_quota(shard, account, Mode::Apply, enforcement, items, delete).await;
     let name = |&(name, id): &(Option<&'_ str>, TopicId)| -> String {
         name.map_or_else(|| id.to_string(), str::to_owned)
     };
     let names: Vec<String> = asked.iter().map(name).collect();
     request.note(names.iter().map(String::as_str), &results);
-    let deleted = results.iter().flatten().filter_map(|(id, _)| image.topic(*id));
-    request.changed(deleted.map(|topic| topic.partitions.len()).sum());
     let responses = asked.iter().zip(&results).map(|(&(name, id), result)| match result {
         Ok((id, name)) => DeletableTopicResult {
             name: Some(name),

@@ -18,6 +18,7 @@ use crate::partitions::answer::Answer;
 use crate::partitions::closest_replica::{self, Source};
 use crate::partitions::read::{self, Bounds, Found, WAIT_MAX, Wanted};
 use crate::partitions::scatter;
+use crate::server::account::Account;
 use crate::server::endpoints::{Hints, Seen};
 use crate::server::rights::Rights;
 use crate::shard::metrics::Count;
@@ -36,14 +37,20 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         _ => ErrorCode::FetchSessionIdNotFound,
     };
     let Plan { wanted, refused } = plan(request, rights, &body);
-    let (found, loan) = if session_error == ErrorCode::None {
+    let (mut found, loan) = if session_error == ErrorCode::None {
         let is_sent_away = |want: &Wanted| matches!(want.source, Source::Preferred(_));
         let is_urgent = !refused.is_empty() || wanted.iter().any(is_sent_away);
-        let bounds = bounds(request, &body, is_urgent);
+        let mut bounds = bounds(request, &body, is_urgent);
+        if let Some(account) = &request.account {
+            account.limit_fetch(shard.world.now(), &mut bounds);
+        }
         read::read(shard, &wanted, bounds, &request.client).await
     } else {
         (Vec::new(), None)
     };
+    if let Some(account) = &request.account {
+        account.charge_fetch(shard.world.now(), &mut found);
+    }
     respond(request, &body, session_error, Records { found, refused, loan })
 }
 
@@ -128,9 +135,7 @@ fn respond(
     let topics = if session_error == ErrorCode::None { &body.topics[..] } else { &[] };
     let mut bytes = request.answer_head();
     let head = FetchHead {
-        throttle_time_ms: request.held_back(|account, now| {
-            account.consumed(now, records.found.iter().map(|found| found.bytes).sum())
-        }),
+        throttle_time_ms: request.held_back(Account::held_back),
         error_code: session_error,
         topic_count: topics.len(),
         ..FetchHead::default()
@@ -187,6 +192,7 @@ fn respond(
         }
     }
     let more_bytes = writer.end(&hints.endpoints().map(endpoint).collect::<Vec<_>>())?;
+    shard.metrics.add(Count::FetchBytes, more_bytes as u64);
     Ok(Answer::with_pieces(with_length(bytes, more_bytes), pieces, records.loan))
 }
 

@@ -122,8 +122,8 @@ async fn serve(
     }
     // Acknowledgements are always taken.
     let now = shard.world.now();
-    let owes = request.account.as_ref().is_some_and(|account| account.owes_reading(now));
-    if body.is_renew_ack || owes {
+    let quota_bytes = request.account.as_ref().map_or(u32::MAX, |it| it.fetch_bytes_max(now));
+    if body.is_renew_ack || quota_bytes == 0 {
         found.acks = shares::acknowledge(shard, &who, asked.acks).await;
     } else {
         let demand = Demand {
@@ -136,7 +136,7 @@ async fn serve(
             at_least_one: true,
             max_bytes: usize::try_from(body.max_bytes)
                 .unwrap_or(0)
-                .min(shard.config.limits.fetch_max_bytes as usize),
+                .min(shard.config.limits.fetch_max_bytes.min(quota_bytes) as usize),
         };
         let Exchanged { acks, parts, loan } =
             shares::exchange(shard, asked.acks, demand, &partitions, &request.client).await;

@@ -33,13 +33,16 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         })
         .collect();
     let payload_max = u32::try_from(PAYLOAD_BYTES_MAX).unwrap_or(u32::MAX);
-    let bounds = Bounds {
+    let mut bounds = Bounds {
         max_bytes: body.bytes_max().min(shard.config.limits.fetch_max_bytes).min(payload_max),
         min_bytes: body.bytes_min(),
         max_wait: Duration::from_millis(body.wait_ms_max().into()).min(WAIT_MAX),
     };
+    if let Some(account) = &request.account {
+        account.limit_fetch(shard.world.now(), &mut bounds);
+    }
     let client = &request.connection.client;
-    let (mut found, loan) = if refused.contains(&true) {
+    let (mut found, loan): (Vec<Found>, _) = if refused.contains(&true) {
         let allowed = wanted.iter().zip(&refused).filter(|(_, refused)| !**refused);
         let allowed: Vec<Wanted> = allowed.map(|(want, _)| *want).collect();
         // What is refused is told at once.
@@ -55,6 +58,9 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     } else {
         read::read(shard, &wanted, bounds, client).await
     };
+    if let Some(account) = &request.account {
+        account.charge_fetch(shard.world.now(), &mut found);
+    }
     let head = match head(request, &wanted, &found) {
         Err(FrameError::TooLarge { .. }) => {
             // One batch alone is larger than a frame: its partition cannot be read in this dialect.
@@ -65,10 +71,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         }
         head => head?,
     };
-    if let Some(account) = &request.account {
-        let bytes = found.iter().map(|found| found.bytes).sum();
-        account.consumed(shard.world.now(), bytes);
-    }
+    shard.metrics.add(Count::FetchBytes, found.iter().map(|found| found.bytes as u64).sum());
     let at = head.len();
     let pieces = found.into_iter().flat_map(|found| found.pieces).map(|piece| (at, piece));
     Ok(Answer::with_pieces(head, pieces.collect(), loan))

@@ -35,6 +35,7 @@ pub(super) fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     };
     let answer = request.answer(|correlation, encoder| answer.encode(correlation, encoder))?;
     request.connection.greeted.set(true);
+    request.connection.native_client_id.get_or_init(|| hello.client_id.into());
     Ok(answer)
 }
 

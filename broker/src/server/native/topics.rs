@@ -10,9 +10,9 @@ use protocol::native::topics::{
 };
 
 use super::{Fault, Request, brief};
-use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::partitions::answer::Answer;
+use crate::server::account::mutations::{Enforcement, Mutation, apply_within_quota};
 use crate::server::rights::refusal;
 
 /// Creates topics; the answer says that they are there on every shard.
@@ -22,16 +22,13 @@ pub(super) async fn create(request: &Request<'_>) -> Result<Answer, Fault> {
     let may_all = rights.sees(Operation::Create, ResourceType::Cluster, CLUSTER);
     let mode = mode(body.dry_run());
     let items = body.topics().map(|topic| {
-        may_change(request, mode)?;
         if !may_all {
             rights.check(Operation::Create, ResourceType::Topic, topic.name())?;
         }
         Ok(new_topic(&topic))
     });
     let create = async |commands| topics::create(request.shard, commands, mode).await;
-    let results = carry_out(items, create).await;
-    let created = results.iter().flatten().map(|it| usize::try_from(it.partitions).unwrap_or(0));
-    charge(request, mode, created.sum());
+    let results = within_quota(request, mode, items, create).await;
     // A topic that was only checked has no id yet.
     let id = |id: TopicId| (!body.dry_run()).then_some(id);
     let outcomes = results.iter().map(|result| match result {
@@ -71,10 +68,7 @@ pub(super) async fn delete(request: &Request<'_>) -> Result<Answer, Fault> {
         TopicRef::Id(_) => Err(refusal(ResourceType::Topic)),
     });
     let delete = async |commands| topics::delete(request.shard, commands).await;
-    let items = items.map(|item| may_change(request, Mode::Apply).and(item));
-    let results = carry_out(items, delete).await;
-    let deleted = results.iter().flatten().filter_map(|(id, _)| image.topic(*id));
-    charge(request, Mode::Apply, deleted.map(|topic| topic.partitions.len()).sum());
+    let results = within_quota(request, Mode::Apply, items, delete).await;
     let outcomes = results.iter().map(|result| match result {
         Ok((id, _name)) => Outcome { topic: Some(*id), ..Outcome::DONE },
         Err(refusal) => refused(refusal),
@@ -95,35 +89,26 @@ pub(super) async fn grow(request: &Request<'_>) -> Result<Answer, Fault> {
         count,
         assignments: None,
     };
-    let (mode, before) = (mode(body.dry_run()), request.shard.view.image());
+    let mode = mode(body.dry_run());
     let items = body.topics().map(|(topic, count)| {
-        may_change(request, mode)?;
         request.rights.check(Operation::Alter, ResourceType::Topic, topic)?;
         Ok(command((topic, count)))
     });
     let grow = async |commands| topics::grow(request.shard, commands, mode).await;
-    let results = carry_out(items, grow).await;
-    let grown = body.topics().zip(&results).filter(|(_, result)| result.is_ok());
-    let more = grown.map(|((topic, count), _)| {
-        let was = before.topic_by_name(topic).map_or(0, |known| known.partitions.len());
-        usize::try_from(count).unwrap_or(0).saturating_sub(was)
-    });
-    charge(request, mode, more.sum());
+    let results = within_quota(request, mode, items, grow).await;
     let names = body.topics().map(|(topic, _count)| topic);
     answer(request, mode, names, &results.iter().map(outcome).collect::<Vec<_>>())
 }
 
-/// Whether the client is within its `controller_mutation_rate`.
-fn may_change(request: &Request<'_>, mode: Mode) -> Result<(), Refusal> {
-    let account = request.account.as_ref().filter(|_| mode == Mode::Apply);
-    account.map_or(Ok(()), |account| account.may_change(request.shard.world.now()))
-}
-
-/// Counts partitions that were created or deleted towards it.
-fn charge(request: &Request<'_>, mode: Mode, partitions: usize) {
-    if let Some(account) = request.account.as_ref().filter(|_| mode == Mode::Apply) {
-        account.changed(request.shard.world.now(), partitions);
-    }
+/// Applies the changes that fit the client's `controller_mutation_rate`.
+async fn within_quota<M: Mutation, T>(
+    request: &Request<'_>,
+    mode: Mode,
+    items: impl Iterator<Item = Result<M, Refusal>>,
+    apply: impl AsyncFn(Vec<M>) -> Vec<Result<T, Refusal>>,
+) -> Vec<Result<T, Refusal>> {
+    let account = request.account.as_deref();
+    apply_within_quota(request.shard, account, mode, Enforcement::Strict, items, apply).await
 }
 
 pub(super) fn mode(dry_run: bool) -> Mode {

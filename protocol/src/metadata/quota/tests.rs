@@ -61,3 +61,15 @@ fn addresses_have_their_own() {
     assert_eq!(quotas.for_address(key, "10.0.0.2"), Some(Amount::new(5.0)));
     assert_eq!(quotas.for_address(QuotaKey::ProducerByteRate, "10.0.0.1"), None);
 }
+
+#[test]
+fn an_address_quota_applies_however_the_address_is_spelled() {
+    let (mut quotas, key) = (Quotas::default(), QuotaKey::ConnectionCreationRate);
+    for (ip, rate) in [("2001:DB8:0:0:0:0:0:1", 1.0), ("::ffff:10.0.0.1", 2.0)] {
+        let entity = Entity { ip: Some(Named::Exactly(ip.to_owned())), ..Entity::default() };
+        quotas.set(&entity, key, Some(Amount::new(rate)));
+    }
+    assert_eq!(quotas.for_address(key, "2001:db8::1"), Some(Amount::new(1.0)));
+    assert_eq!(quotas.for_address(key, "10.0.0.1"), Some(Amount::new(2.0)));
+    assert_eq!(quotas.for_address(key, "2001:db8::2"), None);
+}
