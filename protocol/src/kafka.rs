@@ -73,6 +73,7 @@ pub mod sync_group;
 pub mod transaction_log;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;
 pub mod write_share_group_state;
 pub mod write_txn_markers;

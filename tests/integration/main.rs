@@ -8,6 +8,7 @@ mod acks_zero;
 mod admin;
 mod batches;
 mod client_quotas;
+mod cluster_admin;
 mod compaction;
 mod configs;
 mod consume_group;

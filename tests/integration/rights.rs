@@ -182,6 +182,7 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         // There is no such user.
         AlterUserScramCredentials => ([C; 4], Some(91)),
         UnregisterBroker => ([C; 4], Some(102)),
+        UnregisterController => ([C; 4], Some(136)),
         UpdateFeatures | AddRaftVoter | RemoveRaftVoter => ([C; 4], None),
     }
 }
@@ -267,6 +268,7 @@ fn s24_each_right_on_the_cluster_opens_its_own_apis_and_no_others() {
         AlterReplicaLogDirs,
         AlterUserScramCredentials,
         UnregisterBroker,
+        UnregisterController,
         UpdateFeatures,
         AddRaftVoter,
         RemoveRaftVoter,

@@ -194,7 +194,6 @@ UNSERVED = [
     ("no delegation tokens yet", """
         CreateDelegationToken(38) RenewDelegationToken(39)
         ExpireDelegationToken(40) DescribeDelegationToken(41)"""),
-    ("coordinators are not registered one by one", "UnregisterController(94)"),
     ("what brokers ask each other about share groups is not offered to clients", """
         InitializeShareGroupState(83) ReadShareGroupState(84) WriteShareGroupState(85) DeleteShareGroupState(86)
         ReadShareGroupStateSummary(87)"""),

@@ -36,6 +36,25 @@ where
     W: Fn(Rc<Shard>, Rc<Partition>, Q) -> F + Copy + Send + 'static,
     F: Future<Output = Result<A, ErrorCode>> + 'static,
 {
+    let on_leader = move |shard: Rc<Shard>, id, question| async move {
+        let partition = shard.partition(id).ok_or_else(|| shard.view.absent(id))?;
+        answer(shard, partition, question).await
+    };
+    each_replica(shard, questions, on_leader).await
+}
+
+/// Like [`each`], but also for partitions of which this broker is a follower.
+pub(crate) async fn each_replica<Q, A, W, F>(
+    shard: &Rc<Shard>,
+    questions: Vec<(Option<TopicPartition>, Q)>,
+    answer: W,
+) -> Vec<Result<A, ErrorCode>>
+where
+    Q: Send + 'static,
+    A: Send + 'static,
+    W: Fn(Rc<Shard>, TopicPartition, Q) -> F + Copy + Send + 'static,
+    F: Future<Output = Result<A, ErrorCode>> + 'static,
+{
     let mut answers = Vec::with_capacity(questions.len());
     let mut by_home: Vec<AtHome<Q>> = Vec::new();
     for (slot, (partition, question)) in questions.into_iter().enumerate() {
@@ -89,15 +108,12 @@ async fn answer_all<Q, A, W, F>(
     answer: W,
 ) -> Vec<Result<A, ErrorCode>>
 where
-    W: Fn(Rc<Shard>, Rc<Partition>, Q) -> F,
+    W: Fn(Rc<Shard>, TopicPartition, Q) -> F,
     F: Future<Output = Result<A, ErrorCode>>,
 {
     let mut answers = Vec::with_capacity(asked.len());
     for (id, question) in asked {
-        answers.push(match shard.partition(id) {
-            Some(partition) => answer(Rc::clone(&shard), partition, question).await,
-            None => Err(shard.view.absent(id)),
-        });
+        answers.push(answer(Rc::clone(&shard), id, question).await);
     }
     answers
 }

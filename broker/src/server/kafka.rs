@@ -98,6 +98,7 @@ mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 pub(in crate::server) mod write_txn_markers;
 
@@ -473,6 +474,7 @@ serve! {
     DescribeShareGroupOffsets => describe_share_group_offsets;
     AlterShareGroupOffsets => alter_share_group_offsets;
     DeleteShareGroupOffsets => delete_share_group_offsets;
+    UnregisterController => unregister_controller;
 }
 
 fn owe(api: Api, answer: Result<Answer, Broken>) -> Handled {

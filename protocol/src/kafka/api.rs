@@ -282,6 +282,9 @@ macro_rules! for_each_api {
             /// Have a share group forget topics.
             92 DeleteShareGroupOffsets serves 0..=0, advertises 0..=0, flexible from 0,
                 in delete_share_group_offsets: DeleteShareGroupOffsetsRequest<'a> => DeleteShareGroupOffsetsResponse<'r>;
+            /// Unregister a coordinator that does not vote.
+            94 UnregisterController serves 0..=0, advertises 0..=0, flexible from 0,
+                in unregister_controller: UnregisterControllerRequest => UnregisterControllerResponse<'r>;
         }
     };
 }

@@ -104,6 +104,9 @@ use protocol::kafka::txn_offset_commit::{
     TxnOffsetCommitResponse,
 };
 use protocol::kafka::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use protocol::kafka::unregister_controller::{
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
 use protocol::kafka::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -535,6 +538,10 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
         Api::UnregisterBroker => {
             let request = UnregisterBrokerRequest { broker_id: 999 };
             ask(client, 0, &request).read::<UnregisterBrokerResponse<'_>>().error_code
+        }
+        Api::UnregisterController => {
+            let request = UnregisterControllerRequest { controller_id: 999 };
+            ask(client, 0, &request).read::<UnregisterControllerResponse<'_>>().error_code
         }
         Api::DescribeTransactions => {
             let request = DescribeTransactionsRequest { transactional_ids: vec![ID] };

@@ -28,7 +28,7 @@ use crate::fixture::{Fixture, end_cluster, is_foreign, now_ms, start_cluster};
 use crate::wire::{Client, batch};
 
 /// What changes something, for whoever has the right to.
-const CHANGES: [Api; 18] = [
+const CHANGES: [Api; 19] = [
     Api::CreateTopics,
     Api::CreatePartitions,
     Api::AlterConfigs,
@@ -47,6 +47,7 @@ const CHANGES: [Api; 18] = [
     Api::AlterPartitionReassignments,
     Api::AddRaftVoter,
     Api::RemoveRaftVoter,
+    Api::UnregisterController,
 ];
 /// Those that the table of rights asks only for what would come of it.
 const DRY_RUNS: [Api; 5] = [

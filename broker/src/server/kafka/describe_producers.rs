@@ -1,18 +1,18 @@
 //! DescribeProducers (key 61), version 0: the producers that partitions remember (KIP-664).
+//! Followers respond too, so that an operator can find a transaction that hangs on one replica.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use protocol::ErrorCode;
 use protocol::kafka::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
 use protocol::metadata::acl::Operation;
+use protocol::{ErrorCode, TopicPartition};
 
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;
-use crate::partitions::partition::Partition;
 use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
@@ -33,7 +33,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             questions.push((id, ()));
         }
     }
-    let mut answers = scatter::each(&request.shard, questions, producers).await.into_iter();
+    let mut answers = scatter::each_replica(&request.shard, questions, producers).await.into_iter();
     let topics = body.topics.iter().map(|topic| TopicResponse {
         name: topic.name,
         partitions: topic
@@ -61,11 +61,15 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
 }
 
 async fn producers(
-    _shard: Rc<Shard>,
-    partition: Rc<Partition>,
+    shard: Rc<Shard>,
+    id: TopicPartition,
     (): (),
 ) -> Result<Vec<ProducerState>, ErrorCode> {
-    let known = partition.log.producers();
+    let known = match (shard.partition(id), shard.copy(id)) {
+        (Some(leader), _) => leader.log.producers(),
+        (None, Some(follower)) => follower.log.producers(),
+        (None, None) => return Err(shard.view.absent(id)),
+    };
     let state = known.iter().map(|producer| ProducerState {
         producer_id: producer.id,
         producer_epoch: i32::from(producer.epoch),

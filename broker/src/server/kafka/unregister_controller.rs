@@ -1,0 +1,47 @@
+//! UnregisterController (key 94), version 0: forget a coordinator that does not vote.
+//!
+//! A coordinator has no registration apart from its membership in the quorum, so RemoveRaftVoter
+//! also unregisters it. As in Kafka, this request never changes the set of voters.
+
+use protocol::ErrorCode;
+use protocol::kafka::unregister_controller::{
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
+use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
+use protocol::metadata::control::Refusal;
+
+use super::{Broken, Request};
+use crate::cluster::quorum::{self, Change};
+use crate::partitions::answer::Answer;
+use crate::server::rights::Rights;
+
+/// Needs `ALTER` on the cluster.
+pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
+    let id = request.decode::<UnregisterControllerRequest>()?.controller_id;
+    let mut result = rights.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
+    if result.is_ok() {
+        result = unregister(request, id).await;
+        request.note(std::iter::once(id.to_string().as_str()), [&result]);
+    }
+    let error = result.err();
+    request.answer(&UnregisterControllerResponse {
+        throttle_time_ms: 0,
+        error_code: error.as_ref().map_or(ErrorCode::None, |it| it.code),
+        error_message: error.as_ref().map(|it| &*it.message),
+    })
+}
+
+async fn unregister(request: &Request, id: i32) -> Result<(), Refusal> {
+    let members = quorum::describe(&request.shard).await?.voters;
+    if !members.iter().any(|member| member.id == id) {
+        let message = format!("Coordinator {id} is not registered.");
+        return Err(Refusal { code: ErrorCode::ControllerIdNotRegistered, message });
+    }
+    if members.iter().any(|member| member.id == id && member.votes) {
+        let message = format!(
+            "Coordinator {id} is a voter. Remove it from the quorum, which also unregisters it."
+        );
+        return Err(Refusal { code: ErrorCode::InvalidRequest, message });
+    }
+    quorum::change(&request.shard, None, Change::Leave(id.unsigned_abs())).await
+}

@@ -1,0 +1,23 @@
+//! UnregisterController (key 94): forget a controller node that will not come back.
+//!
+//! Served in version 0, flexible.
+
+use crate::error_code::ErrorCode;
+
+crate::message! {
+    /// The node to unregister.
+    struct UnregisterControllerRequest {
+        /// Its node id.
+        controller_id: i32, in 0..;
+    }
+
+    /// The result.
+    struct UnregisterControllerResponse<'a> {
+        /// How long the client is throttled, in milliseconds.
+        throttle_time_ms: i32, in 0..;
+        /// The error, if any.
+        error_code: ErrorCode, in 0..;
+        /// A description of the error.
+        error_message: Option<&'a str>, in 0..;
+    }
+}
