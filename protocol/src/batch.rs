@@ -20,6 +20,7 @@ pub mod builder;
 pub mod compress;
 mod error;
 mod header;
+pub mod legacy;
 pub mod records;
 pub mod thin;
 mod walk;

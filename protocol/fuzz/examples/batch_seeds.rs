@@ -1,4 +1,4 @@
-//! Writes the seeds of the batch, decompress and native targets. `ci/fuzz --seeds` runs it.
+//! Writes the seeds of the batch, decompress, message_set and native targets. `ci/fuzz --seeds` runs it.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ const GOLDEN: &str = include_str!("../../src/native/tests/golden.txt");
 
 fn main() -> std::io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");
-    for target in ["batch", "decompress", "native"] {
+    for target in ["batch", "decompress", "message_set", "native"] {
         fs::create_dir_all(root.join(target))?;
     }
     for codec in Compression::ALL {
@@ -34,6 +34,17 @@ fn main() -> std::io::Result<()> {
     // Mode 1: built by the target. Two changes, a producer, some records.
     let script: Vec<u8> = (0..120).map(|at: u8| at.wrapping_mul(37) | 1).collect();
     fs::write(root.join("batch").join("script"), script)?;
+    // Two messages without checksums, which the target computes before it wraps them.
+    for magic in [0, 1] {
+        let timestamp = &[0; 8][..8 * usize::from(magic)];
+        let head = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 16 + 8 * magic, 0, 0, 0, 0, magic, 0];
+        let message = [&head, timestamp, b"\0\0\0\x01k\0\0\0\x01v"].concat();
+        for codec in &Compression::ALL[..4] {
+            let mode = 1 | (codec.id() as u8) << 1 | magic << 3;
+            let file = root.join("message_set").join(format!("{}_{magic}", codec.name()));
+            fs::write(file, [&[mode][..], &message, &message].concat())?;
+        }
+    }
     for line in GOLDEN.lines() {
         let (name, hex) = line.split_once(' ').expect("a name and bytes");
         let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));

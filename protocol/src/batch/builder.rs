@@ -98,6 +98,12 @@ impl BatchBuilder {
         batch
     }
 
+    /// Changes the codec that [`Self::build`] uses.
+    pub const fn set_compression(&mut self, compression: Compression) -> &mut Self {
+        self.compression = compression;
+        self
+    }
+
     /// Compresses at `level` instead of the codec's default.
     pub const fn set_level(&mut self, level: i32) -> &mut Self {
         self.level = Some(level);

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::error_code::ErrorCode;
 
-mod lz4;
+pub(super) mod lz4;
 mod snappy;
 
 /// How a batch's records are compressed: bits 0 to 2 of its attributes.

@@ -198,6 +198,16 @@ pub(super) fn decompress(
     Ok(())
 }
 
+/// Recomputes a frame's header checksum. Clients that write message format 0 compute it over the
+/// wrong bytes, so Kafka ignores it there (KIP-57).
+pub(in crate::batch) fn repair_header_checksum(frame: &mut [u8]) {
+    let Some(flags) = frame.get(MAGIC.len()) else { return };
+    let descriptor_bytes = if flags & CONTENT_SIZE != 0 { 10 } else { 2 };
+    if let Some([descriptor @ .., checksum]) = frame[MAGIC.len()..].get_mut(..=descriptor_bytes) {
+        *checksum = (xxhash(descriptor) >> 8) as u8;
+    }
+}
+
 pub(super) fn compress(input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
     // FLG 0x60 and BD 0x40: what librdkafka writes and Java's reader takes.
     let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
