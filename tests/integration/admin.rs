@@ -71,7 +71,7 @@ fn topics_are_created_described_and_deleted_in_every_version() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     let mut ids = BTreeSet::new();
-    for version in Api::CreateTopics.served() {
+    for version in Api::CreateTopics.current() {
         let name = format!("created-by-{version}");
         let request =
             CreateTopicsRequest { topics: vec![topic(&name, 2, 1)], ..Default::default() };
@@ -89,14 +89,14 @@ fn topics_are_created_described_and_deleted_in_every_version() {
         }
     }
     let names: Vec<String> =
-        Api::CreateTopics.served().map(|version| format!("created-by-{version}")).collect();
+        Api::CreateTopics.current().map(|version| format!("created-by-{version}")).collect();
     for version in Api::Metadata.served() {
         let seen = metadata_of(&mut client, version, None, Creation::Forbidden);
         let seen: BTreeSet<_> =
             seen.into_iter().filter(|one| one.3 == 2).map(|one| one.0).collect();
         assert_eq!(seen, names.iter().cloned().collect(), "version {version}");
     }
-    for (version, name) in Api::DeleteTopics.served().zip(&names) {
+    for (version, name) in Api::DeleteTopics.current().zip(&names) {
         let by_name = DeleteTopicState { name: Some(name), topic_id: TopicId::ZERO };
         let request = DeleteTopicsRequest {
             topics: if version >= 6 { vec![by_name] } else { vec![] },

@@ -83,7 +83,7 @@ fn a_topics_configs_are_all_listed_with_their_sources() {
     let server = Server::start(&[]);
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[("segment.bytes", " 2097152 ")]), ErrorCode::None);
-    for version in Api::DescribeConfigs.served() {
+    for version in Api::DescribeConfigs.current() {
         let all = describe(&mut client, version, TOPIC, "t");
         assert_eq!(all.len(), 37, "version {version}");
     }

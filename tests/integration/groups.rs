@@ -150,7 +150,7 @@ fn offsets_are_committed_and_fetched_in_every_version() {
     assert_eq!(find(&mut client, 3, "g").0, ErrorCode::None);
     let id = look_up(&mut client, "t").0;
     let mut expected = BTreeMap::new();
-    for version in Api::OffsetCommit.served() {
+    for version in Api::OffsetCommit.current() {
         for (group, index) in [("g", 0), ("h", 1), ("😀", 2)] {
             let offset = i64::from(version) * 100 + i64::from(index);
             let text = format!("v{version}");

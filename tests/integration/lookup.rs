@@ -54,8 +54,12 @@ fn offset(
     timestamp: i64,
     epoch: i32,
 ) -> (ErrorCode, i64, i64, i32) {
-    let partition =
-        ListOffsetsPartition { partition_index: 0, current_leader_epoch: epoch, timestamp };
+    let partition = ListOffsetsPartition {
+        partition_index: 0,
+        current_leader_epoch: epoch,
+        timestamp,
+        ..Default::default()
+    };
     let topics = vec![ListOffsetsTopic { name: "t", partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
     let answer = client.ask(Api::ListOffsets, version, &request);
@@ -74,7 +78,7 @@ fn offsets_are_found_by_time_and_place_in_every_version() {
     assert_eq!(offset(&mut client, 7, -3, -1), (ErrorCode::None, -1, -1, -1), "an empty log");
     produce(&mut client, "t", &[NOW, NOW + 10, NOW + 30]);
     produce(&mut client, "t", &[NOW + 20, NOW + 50, NOW + 40]);
-    for version in Api::ListOffsets.served() {
+    for version in Api::ListOffsets.current() {
         let epoch = if version >= 4 { 0 } else { -1 };
         let mut at = |timestamp| offset(&mut client, version, timestamp, -1);
         assert_eq!(at(-1), (ErrorCode::None, 6, -1, epoch), "version {version}");

@@ -26,6 +26,7 @@ mod logins;
 mod lookup;
 mod members;
 mod native;
+mod old_versions;
 mod outages;
 mod producers;
 mod quotas;

@@ -204,6 +204,12 @@ for reason, names in UNSERVED:
         KNOWN += [("kafka-broker-api-versions", rf"- {name}: \d+( to \d+)? \[usable: \d+\],?", reason),
                   ("kafka-broker-api-versions", rf"\+ {name}: UNSUPPORTED,?", reason)]
 
+# Versions that Kafka 4 removed (KIP-896) and Corelog still serves.
+for name, kafkas, ours in [("ListOffsets(2)", 1, 0), ("OffsetCommit(8)", 2, 1), ("CreateTopics(19)", 2, 0),
+                           ("DeleteTopics(20)", 1, 0), ("DescribeConfigs(32)", 1, 0)]:
+    KNOWN += [("kafka-broker-api-versions", rf"{sign} {re.escape(name)}: {oldest} to \d+ \[usable: \d+\],?",
+               "old clients still need these versions") for sign, oldest in (("-", kafkas), (r"\+", ours))]
+
 # Features that only Kafka has, and what its tool says when it is to raise all of them.
 FEATURES = "Corelog agrees on features of its own formats; of Kafka's it has group.version, transaction.version, share.version and streams.version"
 KNOWN += [("kafka-features describe", rf"- Feature: {name} .*", FEATURES)

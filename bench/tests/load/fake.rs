@@ -208,8 +208,8 @@ fn next_frame(buffer: &mut BytesMut) -> Option<BytesMut> {
 fn api_versions() -> ApiVersionsResponse<'static> {
     let versions = |api: &Api| ApiVersion {
         api_key: api.key(),
-        min_version: *api.advertised().start(),
-        max_version: *api.advertised().end(),
+        min_version: *api.served().start(),
+        max_version: *api.served().end(),
     };
     let api_keys = Api::ALL.iter().map(versions).collect();
     let transactions = FinalizedFeatureKey {

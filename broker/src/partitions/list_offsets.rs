@@ -18,6 +18,8 @@ pub(crate) enum Sought {
     LargestTimestamp,
     /// The first record whose timestamp is not below this one.
     From(i64),
+    /// Like [`Self::From`], but the end if there is no such record (ListOffsets version 0).
+    FromOrLatest(i64),
     /// A place in remote storage. There is none, so nothing was moved there and nothing waits to be.
     Remote,
 }
@@ -60,8 +62,7 @@ pub(crate) async fn look_up(
     let epoch = partition.epoch().get();
     let at = |offset| Place { offset, timestamp: -1, epoch };
     let sought = sought?;
-    let asks_for_end =
-        matches!(sought, Sought::Latest | Sought::LargestTimestamp | Sought::From(_));
+    let asks_for_end = !matches!(sought, Sought::Earliest | Sought::Remote);
     if asks_for_end && !partition.is_current() {
         // An earlier leader may have told a client more than is known here (KIP-207).
         return Err(ErrorCode::OffsetNotAvailable);
@@ -75,11 +76,14 @@ pub(crate) async fn look_up(
         Sought::Earliest => return Ok(at(partition.log.log_start_offset().get())),
         Sought::Remote => return Ok(Place::NONE),
         Sought::LargestTimestamp => partition.max_timestamp().await?,
-        Sought::From(timestamp) => partition.offset_for_time(timestamp).await?,
+        Sought::From(timestamp) | Sought::FromOrLatest(timestamp) => {
+            partition.offset_for_time(timestamp).await?
+        }
     };
     // What consumers cannot read yet does not exist for them.
     let found = found.filter(|(offset, _)| offset.get() < end);
-    Ok(found.map_or(Place::NONE, |(offset, timestamp)| Place {
+    let otherwise = if matches!(sought, Sought::FromOrLatest(_)) { at(end) } else { Place::NONE };
+    Ok(found.map_or(otherwise, |(offset, timestamp)| Place {
         offset: offset.get(),
         timestamp,
         epoch,

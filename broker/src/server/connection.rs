@@ -121,7 +121,8 @@ pub(crate) enum Handled {
     Unacknowledged(Box<Appending>),
     /// As [`Handled::Owe`], and the connection ends behind it.
     Last(Pending, Stage),
-    /// The peer does not keep to the protocol, for this reason.
+    /// The peer does not keep to the protocol, for this reason. An empty reason means that the
+    /// cause is already logged and counted.
     Close(&'static str),
 }
 

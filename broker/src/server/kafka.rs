@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::frame::PREFIX_BYTES;
-use protocol::kafka::header::HeaderError;
+use protocol::kafka::header::{HeaderError, peek_client_id};
 use protocol::kafka::produce::walk::ProduceWalk;
 use protocol::kafka::{Api, RequestHeader};
 use protocol::metadata::control::Refusal;
@@ -29,7 +29,7 @@ use crate::server::login::{self, Login};
 use crate::server::pending::Pending;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
-use crate::shard::metrics::Stage;
+use crate::shard::metrics::{Count, Stage};
 
 // A file for each API; [`serve`] below says which is whose.
 mod add_offsets_to_txn;
@@ -101,6 +101,10 @@ mod unregister_broker;
 mod unregister_controller;
 mod update_features;
 pub(in crate::server) mod write_txn_markers;
+
+/// How often an unsupported request is logged for one client id, API and version.
+const UNSUPPORTED_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const LOGGED_CLIENT_ID_BYTES_MAX: usize = 256;
 
 /// One request: who asks, how, and the bytes.
 pub(crate) struct Request {
@@ -321,12 +325,30 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
         Err(HeaderError::UnsupportedVersion { api: Api::ApiVersions, head }) => {
             owe(Api::ApiVersions, api_versions::unknown_version(head.correlation_id))
         }
-        Err(error) => {
-            let caller = connection.caller();
-            tracing::info!(peer = %connection.peer, user = %caller.principal, %error, "a request that is not served");
-            Handled::Close("a request that is not served")
-        }
+        Err(HeaderError::Malformed(_)) => Handled::Close("the request header cannot be decoded"),
+        Err(error) => reject_unsupported(connection, &frame, &error),
     }
+}
+
+/// Closes the connection, as Kafka does. Clients retry without naming the cause, so the log line
+/// identifies the client, but only once.
+#[cold]
+fn reject_unsupported(connection: &Connection, frame: &[u8], error: &HeaderError) -> Handled {
+    connection.shard.metrics.add(Count::UnsupportedRequests, 1);
+    let client_id = peek_client_id(frame).unwrap_or_default();
+    let client_id = &client_id[..client_id.floor_char_boundary(LOGGED_CLIENT_ID_BYTES_MAX)];
+    let api_and_version = frame.first_chunk::<4>();
+    if connection.may_log((client_id, api_and_version), UNSUPPORTED_LOG_INTERVAL) {
+        let user = connection.caller().principal.to_string();
+        tracing::warn!(
+            peer = %connection.peer,
+            user,
+            client_id,
+            %error,
+            "unsupported request; the connection is closed and the client may need an upgrade"
+        );
+    }
+    Handled::Close("")
 }
 
 /// Whether native clients ask for it in Kafka's words, because frames of its own would say the same: who coordinates a

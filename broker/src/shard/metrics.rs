@@ -92,6 +92,8 @@ counters! {
         "Connections closed because authentication timed out.";
     Requests "corelog_requests_total"
         "Requests answered, of every kind.";
+    UnsupportedRequests "corelog_requests_unsupported_total"
+        "Requests with an unsupported API or version, each of which closed its connection.";
     ProduceRequests "corelog_produce_requests_total"
         "Produce requests.";
     ProduceBatches "corelog_produce_batches_total"
@@ -102,6 +104,8 @@ counters! {
         "Bytes of record batches appended.";
     ProduceRefused "corelog_produce_refused_total"
         "Partitions of produce requests answered with an error.";
+    ProduceConversions "corelog_produce_conversions_total"
+        "Message sets of formats 0 and 1 that were converted to record batches.";
     AcksZeroFailed "corelog_produce_acks_zero_failed_total"
         "Produce requests with acks=0 that failed, each of which closed its connection.";
     FetchRequests "corelog_fetch_requests_total"

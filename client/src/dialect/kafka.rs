@@ -176,7 +176,7 @@ impl Shared {
         let mut versions = BTreeMap::new();
         for offered in &body.api_keys {
             let Some(api) = Api::new(offered.api_key) else { continue };
-            let served = api.served();
+            let served = api.current();
             let newest = offered.max_version.min(*served.end());
             if newest >= offered.min_version.max(*served.start()) {
                 versions.insert(api, version_of(api, newest));

@@ -152,8 +152,8 @@ fn api_versions(fake: &Fake) -> ApiVersionsResponse<'static> {
     };
     let versions = |api: &Api| ApiVersion {
         api_key: api.key(),
-        min_version: *api.advertised().start(),
-        max_version: *api.advertised().end(),
+        min_version: *api.served().start(),
+        max_version: *api.served().end(),
     };
     let api_keys = Api::ALL.iter().map(versions).collect();
     let finalized_features = vec![transactions];

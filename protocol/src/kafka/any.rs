@@ -17,7 +17,7 @@ macro_rules! any {
         $q:lifetime $r:lifetime;
         $(
             $(#[$meta:meta])*
-            $key:literal $name:ident serves $served:expr, advertises $advertised:expr, flexible from $flexible:expr,
+            $key:literal $name:ident serves $served:expr, flexible from $flexible:expr,
                 in $file:ident: $request:ident $(<$life:lifetime>)? => $response:ident $(<$borrowed:lifetime>)?;
         )*
     ) => {

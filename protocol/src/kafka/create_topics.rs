@@ -1,7 +1,8 @@
 //! CreateTopics (key 19): create topics.
 //!
-//! Served in versions 2 to 7. 4 defaults by -1 (KIP-464); 5 flexible, the settings in the answer (KIP-525); 6 quotas
-//! (KIP-599); 7 topic id in the answer.
+//! Served in versions 0 to 7. 1 validation and error messages; 2 throttle time; 4 defaults by -1
+//! (KIP-464); 5 flexible, the settings in the response (KIP-525); 6 quotas (KIP-599);
+//! 7 topic id in the answer.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
@@ -50,7 +51,7 @@ crate::message! {
     /// What became of each topic.
     struct CreateTopicsResponse<'a> {
         /// How long the client was held back because of a quota, in milliseconds.
-        throttle_time_ms: i32, in 2..;
+        throttle_time_ms: i32, in 2.., else ignored;
         /// One entry for each topic.
         topics: Vec<CreatableTopicResult<'a>>, in 0.., capped Topics;
     }
@@ -64,7 +65,7 @@ crate::message! {
         /// What went wrong, if anything.
         error_code: ErrorCode, in 0..;
         /// What went wrong, for a human.
-        error_message: Option<&'a str>, in 1..;
+        error_message: Option<&'a str>, in 1.., else ignored;
         /// How many partitions, or -1.
         num_partitions: i32 = -1, in 5.., else ignored;
         /// How many copies of each, or -1.

@@ -1,6 +1,6 @@
 //! DeleteTopics (key 20): delete topics.
 //!
-//! Served in versions 1 to 6. 4 flexible; 5 error message; 6 by id as well as by name (KIP-516).
+//! Served in versions 0 to 6. 4 flexible; 5 error message; 6 by id as well as by name (KIP-516).
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
@@ -27,7 +27,7 @@ crate::message! {
     /// What became of each topic.
     struct DeleteTopicsResponse<'a> {
         /// How long the client was held back because of a quota, in milliseconds.
-        throttle_time_ms: i32, in 1..;
+        throttle_time_ms: i32, in 1.., else ignored;
         /// One entry for each topic.
         responses: Vec<DeletableTopicResult<'a>>, in 0.., capped Topics;
     }

@@ -1,6 +1,6 @@
 //! DescribeConfigs (key 32): the settings of topics, brokers and groups, and where they come from.
 //!
-//! Served in versions 1 to 4. 3 types and explanations; 4 flexible.
+//! Served in versions 0 to 4. 1 sources and synonyms; 3 types and explanations; 4 flexible.
 
 use crate::error_code::ErrorCode;
 
@@ -10,7 +10,7 @@ crate::message! {
         /// One entry for each resource.
         resources: Vec<DescribeConfigsResource<'a>>, in 0..;
         /// Whether to list the values that were overruled, too.
-        include_synonyms: bool, in 1..;
+        include_synonyms: bool, in 1.., else ignored;
         /// Whether to explain each setting.
         include_documentation: bool, in 3..;
     }
@@ -55,8 +55,10 @@ crate::message! {
         value: Option<&'a str>, in 0..;
         /// Whether it cannot be changed while the broker runs.
         read_only: bool, in 0..;
+        /// Whether the value is inherited or built in, rather than set for this resource.
+        is_default: bool, in 0..=0, else ignored;
         /// Where the value comes from: 1 topic, 2 broker, 3 whole cluster, 4 the broker's own file, 5 the default.
-        config_source: i8 = -1, in 1..;
+        config_source: i8 = -1, in 1.., else ignored;
         /// Whether the value is a secret and therefore left out.
         is_sensitive: bool, in 0..;
         /// Every value that is set for it, the one in force first.

@@ -37,6 +37,12 @@ impl RequestHead {
     }
 }
 
+/// The client id of a request of any API and version, for diagnostics. `frame` begins after the
+/// length prefix. `None` if the id is null or malformed.
+pub fn peek_client_id(frame: &[u8]) -> Option<&str> {
+    Wire::decode(&mut Reader::request(frame.get(RequestHead::BYTES..)?), PLAIN).ok()?
+}
+
 /// Why a request's body must not be looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {

@@ -1,6 +1,7 @@
 //! ListOffsets (key 2): which offset stands for a time, the beginning or the end?
 //!
-//! Served in versions 1 to 11. 2 isolation level; 4 leader epochs; 6 flexible; 7 largest timestamp; 8 earliest local;
+//! Served in versions 0 to 11. 1 one offset with its timestamp; 2 isolation level; 4 leader epochs;
+//! 6 flexible; 7 largest timestamp; 8 earliest local;
 //! 9 latest tiered; 10 timeout; 11 earliest not yet uploaded.
 
 use crate::error_code::ErrorCode;
@@ -35,6 +36,8 @@ crate::message! {
         /// The offset of the first record at or after this time is wanted; or -1 latest, -2 earliest, -3 the largest
         /// timestamp, -4 earliest local, -5 latest tiered, -6 earliest not yet uploaded.
         timestamp: i64, in 0..;
+        /// The most offsets to return.
+        max_num_offsets: i32 = 1, in 0..=0, else ignored;
     }
 
     /// The offsets found.
@@ -59,10 +62,12 @@ crate::message! {
         partition_index: i32, in 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, in 0..;
+        /// The offsets, in descending order.
+        old_style_offsets: Vec<i64>, in 0..=0, else ignored;
         /// The timestamp of the record at that offset, or -1.
-        timestamp: i64 = -1, in 1..;
+        timestamp: i64 = -1, in 1.., else ignored;
         /// An offset, or -1.
-        offset: i64 = -1, in 1..;
+        offset: i64 = -1, in 1.., else ignored;
         /// The leader's epoch, or -1.
         leader_epoch: i32 = -1, in 4.., else ignored;
     }

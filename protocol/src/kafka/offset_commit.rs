@@ -1,7 +1,7 @@
 //! OffsetCommit (key 8): remember how far a group has read.
 //!
-//! Served in versions 2 to 10. 3 throttle time; 5 no retention time; 6 leader epochs; 7 static members (KIP-345);
-//! 8 flexible; 9 member epochs (KIP-848); 10 topics by id.
+//! Served in versions 1 to 10. 2 retention time; 3 throttle time; 5 no retention time; 6 leader
+//! epochs; 7 static members (KIP-345); 8 flexible; 9 member epochs (KIP-848); 10 topics by id.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
@@ -41,6 +41,8 @@ crate::message! {
         committed_offset: i64, in 0..;
         /// The leader epoch of the last record read, or -1.
         committed_leader_epoch: i32 = -1, in 6.., else ignored;
+        /// The time of the commit in milliseconds since 1970, or -1. The broker uses its own clock.
+        commit_timestamp: i64 = -1, in 1..=1, else ignored;
         /// What the client wants to be told again.
         committed_metadata: Option<&'a str>, in 0..;
     }

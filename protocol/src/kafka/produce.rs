@@ -1,6 +1,6 @@
 //! Produce (key 0): append record batches to partitions.
 //!
-//! Served in versions 3 to 13; 0 to 2 are advertised only because librdkafka gives up compression without them.
+//! Served in versions 0 to 13. 1 throttle time; 2 log append time;
 //! 3 transactional id, batches of magic 2; 5 log start offset; 7 zstd; 8 record errors (KIP-467); 9 flexible;
 //! 10 current leader (KIP-951); 12 implicit transaction partitions (KIP-890); 13 topic ids (KIP-516).
 
@@ -36,7 +36,7 @@ crate::message! {
     struct PartitionProduceData<'a> {
         /// The partition.
         index: i32, in 0..;
-        /// Exactly one record batch of magic 2.
+        /// Exactly one record batch of magic 2; before version 3 also a message set.
         records: Option<&'a [u8]>, in 0..;
     }
 
@@ -45,7 +45,7 @@ crate::message! {
         /// One entry for each topic.
         responses: Vec<TopicProduceResponse<'a>>, in 0.., capped Topics;
         /// How long the client was held back because of a quota, in milliseconds.
-        throttle_time_ms: i32, in 1..;
+        throttle_time_ms: i32, in 1.., else ignored;
     } tagged {
         /// Where to reach the brokers named as current leaders.
         0 => node_endpoints: Vec<NodeEndpoint<'a>>, in 10.., else ignored;
@@ -70,7 +70,7 @@ crate::message! {
         /// The offset given to the first record, or -1.
         base_offset: i64, in 0..;
         /// When the broker appended it, for topics that are stamped so; else -1.
-        log_append_time_ms: i64 = -1, in 2..;
+        log_append_time_ms: i64 = -1, in 2.., else ignored;
         /// The first offset still readable, or -1.
         log_start_offset: i64 = -1, in 5.., else ignored;
         /// The records because of which the batch was refused.

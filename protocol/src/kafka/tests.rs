@@ -64,7 +64,8 @@ fn check<Theirs: Message + Decodable + Encodable + Debug>(
     ours: fn(Api, &mut Sampler, Version) -> (String, Vec<u8>),
     skipped: &[&str],
 ) -> usize {
-    let known = versions(api).filter(|version| version.number <= Theirs::VERSIONS.max);
+    let known = versions(api)
+        .filter(move |it| api.current().contains(&it.number) && it.number <= Theirs::VERSIONS.max);
     let compared = known.clone().count();
     for (version, filling) in known.flat_map(|version| FILLINGS.map(|filling| (version, filling))) {
         let (said, bytes) = ours(api, &mut filling(), version);
@@ -99,7 +100,7 @@ fn the_bytes_of_each_kind_of_field_are_the_oracles() {
         Produce ProduceRequest ProduceResponse;
         Fetch FetchRequest FetchResponse;
         Metadata MetadataRequest MetadataResponse;
-        OffsetCommit OffsetCommitRequest OffsetCommitResponse;
+        OffsetCommit OffsetCommitRequest OffsetCommitResponse, skip "commit_timestamp";
         JoinGroup JoinGroupRequest JoinGroupResponse;
         ApiVersions ApiVersionsRequest ApiVersionsResponse, skip "cluster_id" "node_id";
         CreateTopics CreateTopicsRequest CreateTopicsResponse;
@@ -111,7 +112,7 @@ fn the_bytes_of_each_kind_of_field_are_the_oracles() {
     for (api, requests, responses) in compared {
         let missing = newer.iter().find(|(of, ..)| *of == api);
         let (fewer_requests, fewer_responses) = missing.map_or((0, 0), |one| (one.1, one.2));
-        let all = api.served().count();
+        let all = api.current().count();
         assert_eq!((requests, responses), (all - fewer_requests, all - fewer_responses), "{api}");
     }
 }

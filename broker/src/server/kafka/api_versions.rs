@@ -86,7 +86,7 @@ pub(super) fn unknown_version(correlation_id: i32) -> Result<Answer, Broken> {
 }
 
 fn advertised(api: Api) -> ApiVersion {
-    let versions = api.advertised();
+    let versions = api.served();
     ApiVersion { api_key: api.key(), min_version: *versions.start(), max_version: *versions.end() }
 }
 

@@ -1,4 +1,4 @@
-//! CreateTopics (key 19), versions 2 to 7: create topics, or say what would come of it.
+//! CreateTopics (key 19), versions 0 to 7: create topics, or say what would come of it.
 
 use protocol::ErrorCode;
 use protocol::kafka::create_topics::{

@@ -1,4 +1,4 @@
-//! DeleteTopics (key 20), versions 1 to 6: delete topics, by name or from version 6 on by id.
+//! DeleteTopics (key 20), versions 0 to 6: delete topics, by name or from version 6 on by id.
 
 use protocol::kafka::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,

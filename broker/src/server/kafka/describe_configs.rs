@@ -1,4 +1,4 @@
-//! DescribeConfigs (key 32), versions 1 to 4: every config of topics and brokers, and where its value was set.
+//! DescribeConfigs (key 32), versions 0 to 4: every config of topics and brokers, and where its value was set.
 //!
 //! All keys are listed, also those nobody has set: tools compare the list with what they want.
 
@@ -11,11 +11,11 @@ use protocol::kafka::describe_configs::{
 };
 use protocol::metadata::Image;
 use protocol::metadata::acl::Operation;
-use protocol::metadata::config::Described;
+use protocol::metadata::config::{Described, Source};
 use protocol::metadata::control::Refusal;
 
 use super::{Broken, Request};
-use crate::controller::configs;
+use crate::controller::configs::{self, resource};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, may_configure};
 use crate::shard::Shard;
@@ -51,7 +51,10 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         };
         match described {
             Ok(configs) => DescribeConfigsResult {
-                configs: configs.iter().map(|config| entry(config, &body)).collect(),
+                configs: configs
+                    .iter()
+                    .map(|config| entry(config, resource.resource_type, &body))
+                    .collect(),
                 ..head
             },
             Err(refusal) => DescribeConfigsResult {
@@ -84,6 +87,7 @@ fn describe(
 
 fn entry<'a>(
     config: &'a Described,
+    resource_type: i8,
     asked: &DescribeConfigsRequest<'_>,
 ) -> DescribeConfigsResourceResult<'a> {
     let synonyms = config.synonyms.iter().map(|synonym| DescribeConfigsSynonym {
@@ -95,6 +99,10 @@ fn entry<'a>(
         name: config.key.name,
         value: config.value.as_deref(),
         read_only: config.read_only,
+        is_default: match resource_type {
+            resource::TOPIC => config.source != Source::Topic,
+            _ => config.source == Source::Default,
+        },
         config_source: config.source.code(),
         is_sensitive: config.key.is_sensitive(),
         synonyms: if asked.include_synonyms { synonyms.collect() } else { Vec::new() },

@@ -1,5 +1,7 @@
-//! ListOffsets (key 2), versions 1 to 11: which offset stands for a time, the beginning or the end?
+//! ListOffsets (key 2), versions 0 to 11: which offset stands for a time, the beginning or the end?
 //! For readers of committed records (2) the end is the first open transaction.
+//!
+//! In version 0 Kafka returns segment boundaries. Here it is the one offset to start reading from.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -73,12 +75,18 @@ pub(in crate::server) async fn respond<'a>(
                 let answer = match answer {
                     _ if refused.contains(topic.name) => Err(ErrorCode::TopicAuthorizationFailed),
                     _ if named_twice => Err(ErrorCode::InvalidRequest),
+                    // The code was introduced with version 5 (KIP-207).
+                    Err(ErrorCode::OffsetNotAvailable) if version < 5 => {
+                        Err(ErrorCode::LeaderNotAvailable)
+                    }
                     answer => answer,
                 };
                 let place = answer.unwrap_or(Place::NONE);
+                let is_listed = version == 0 && answer.is_ok() && partition.max_num_offsets > 0;
                 ListOffsetsPartitionResponse {
                     partition_index: partition.partition_index,
                     error_code: answer.err().unwrap_or(ErrorCode::None),
+                    old_style_offsets: if is_listed { vec![place.offset] } else { Vec::new() },
                     timestamp: place.timestamp,
                     offset: place.offset,
                     leader_epoch: place.epoch,
@@ -92,13 +100,14 @@ pub(in crate::server) async fn respond<'a>(
 /// What a timestamp stands for, if a client of this version may send it.
 fn sought(timestamp: i64, version: i16) -> Result<Sought, ErrorCode> {
     let (since, sought) = match timestamp {
-        LATEST => (1, Sought::Latest),
-        EARLIEST => (1, Sought::Earliest),
+        LATEST => (0, Sought::Latest),
+        EARLIEST => (0, Sought::Earliest),
         MAX_TIMESTAMP => (7, Sought::LargestTimestamp),
         // What lies on the broker's own disks is all there is.
         EARLIEST_LOCAL => (8, Sought::Earliest),
         LATEST_TIERED => (9, Sought::Remote),
         EARLIEST_PENDING_UPLOAD => (11, Sought::Remote),
+        timestamp if timestamp >= 0 && version == 0 => (0, Sought::FromOrLatest(timestamp)),
         timestamp if timestamp >= 0 => (1, Sought::From(timestamp)),
         _ => (i16::MAX, Sought::Remote),
     };

@@ -1,4 +1,4 @@
-//! OffsetCommit (key 8), versions 2 to 10: remember how far a group has read.
+//! OffsetCommit (key 8), versions 1 to 10: remember how far a group has read.
 //!
 //! 5 no retention time; 10 topics by id. The answer says that the offsets are on disk.
 

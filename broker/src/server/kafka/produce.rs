@@ -1,12 +1,14 @@
-//! Produce (key 0), versions 3 to 13: append one record batch to each of some partitions.
+//! Produce (key 0), versions 0 to 13: append one record batch to each of some partitions.
 //!
-//! 9 flexible; 12 has partitions join the producer's transaction by themselves (KIP-890); 13 names topics by id. Versions 0
-//! to 2 are advertised and refused (KAFKA-18659).
+//! 9 flexible; 12 has partitions join the producer's transaction by themselves (KIP-890); 13 names topics by id.
+//! Versions 0 to 2 may carry message sets of formats 0 and 1, which are converted to a batch.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use protocol::batch::{Attributes, BatchHeader};
+use bytes::Bytes;
+use protocol::batch::compress::output_limit;
+use protocol::batch::{Attributes, BatchHeader, legacy};
 use protocol::kafka::produce::walk::{ProduceWalk, TopicWalk};
 use protocol::kafka::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -30,6 +32,9 @@ use crate::server::rights::Rights;
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
+/// The first version with a transactional id and without message sets (KIP-98).
+const RECORD_BATCH_VERSION: i16 = 3;
+
 /// Fixes the order of the request's batches; the answer waits for the disk.
 #[expect(clippy::needless_pass_by_value, reason = "what is queued takes along what it needs")]
 pub(super) fn handle(request: Request, rights: Rights) -> Handled {
@@ -38,7 +43,8 @@ pub(super) fn handle(request: Request, rights: Rights) -> Handled {
 
 /// Whether a request comes from a producer with a transactional id: its first field is null if it does not.
 pub(super) fn is_transactional(request: &Request) -> bool {
-    let first = request.frame.get(request.body_at);
+    let has_field = request.version.number >= RECORD_BATCH_VERSION;
+    let first = request.frame.get(request.body_at).filter(|_| has_field);
     first.is_some_and(|first| if request.version.flexible { *first != 0 } else { *first < 0x80 })
 }
 
@@ -160,8 +166,17 @@ fn append(
     let mut appending = Appending::new(acks.unwrap_or(Acks::Leader), author);
     appending.wait_at_most(body.timeout_ms);
     let mut topics = Vec::with_capacity(body.topic_count);
+    let mut decompress_budget = None;
     for topic in body.topics() {
-        topics.push(append_topic(&request, rights, &topic, (wrong, refused), &mut appending));
+        let budget = &mut decompress_budget;
+        topics.push(append_topic(
+            &request,
+            rights,
+            &topic,
+            (wrong, refused),
+            &mut appending,
+            budget,
+        ));
     }
     appending.dispatch(&shard);
     shard.metrics.time(Stage::ProduceOrdered, appending.ordered_at().since(request.arrived));
@@ -184,6 +199,7 @@ fn append_topic(
     topic: &TopicWalk<'_>,
     (wrong, refused): (Option<ErrorCode>, &[Option<ErrorCode>]),
     appending: &mut Appending,
+    decompress_budget: &mut Option<usize>,
 ) -> TopicReply {
     let shard = &request.shard;
     let image = shard.view.image();
@@ -214,12 +230,38 @@ fn append_topic(
             }
             (Some((topic, index)), Some(records)) => {
                 let id = TopicPartition { topic: topic.id, index };
-                appending.append(shard, id, &request.frame, records);
+                if request.version.number < RECORD_BATCH_VERSION && legacy::is_message_set(records)
+                {
+                    append_message_set(request, id, records, appending, decompress_budget);
+                } else {
+                    appending.append(shard, id, &request.frame, records);
+                }
             }
         }
     }
     let name = known.map_or_else(|| Rc::from(topic.name), |known| Rc::clone(&known.name));
     TopicReply { name, id: topic.topic_id, indexes }
+}
+
+/// `decompress_budget` is how many bytes the rest of the request may decompress to. Sharing it
+/// keeps a small request with many partitions from blocking the shard.
+#[cold]
+fn append_message_set(
+    request: &Request,
+    partition: TopicPartition,
+    message_set: &[u8],
+    appending: &mut Appending,
+    decompress_budget: &mut Option<usize>,
+) {
+    let budget = decompress_budget.get_or_insert_with(|| output_limit(request.frame.len()));
+    match legacy::convert(message_set, budget) {
+        Ok(batch) => {
+            request.shard.metrics.add(Count::ProduceConversions, 1);
+            let batch = Bytes::from(batch.into_boxed_slice());
+            appending.append(&request.shard, partition, &batch, &batch);
+        }
+        Err(error) => appending.refuse(Refusal::new(error.code(), error.to_string())),
+    }
 }
 
 /// A topic of the answer and the partitions asked for; outcomes follow in the same order.
@@ -249,6 +291,12 @@ impl AppendReply for Reply {
             for (index, outcome) in topic.indexes.iter().zip(outcomes.by_ref()) {
                 let mut response = partition_response(*index, outcome);
                 if let Err(refusal) = outcome {
+                    // Clients of these versions would not retry a code that is newer than they are.
+                    if refusal.code == ErrorCode::KafkaStorageError
+                        && self.request.version.number < RECORD_BATCH_VERSION
+                    {
+                        response.error_code = ErrorCode::NotLeaderOrFollower;
+                    }
                     let partition = scatter::find(&image, &topic.name, *index);
                     if let Some(hint) = hints.leader(shard, partition, refusal.code) {
                         let (leader_id, leader_epoch) = hint;

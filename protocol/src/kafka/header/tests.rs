@@ -71,16 +71,14 @@ fn flexible_versions_begin_where_the_oracle_says() {
 }
 
 #[test]
-fn the_table_is_in_order_and_serves_what_it_advertises() {
+fn the_table_is_in_order_and_serves_only_its_versions() {
     assert!(Api::ALL.is_sorted_by_key(|api| api.key()));
     for &api in Api::ALL {
         assert_eq!(Api::new(api.key()), Some(api));
-        assert_eq!(api.served().end(), api.advertised().end());
-        let first = if api == Api::Produce { 0 } else { *api.served().start() };
-        assert_eq!(*api.advertised().start(), first);
+        assert!(api.served().contains(api.current().start()));
         assert_eq!(api.version(*api.served().end() + 1), None);
     }
-    assert_eq!(Api::Produce.version(2), None);
+    assert_eq!(Api::Fetch.version(3), None);
     assert_eq!(Api::new(7), None);
 }
 
@@ -96,7 +94,7 @@ fn a_header_that_cannot_be_served_says_why_and_keeps_the_correlation_id() {
     };
     let (unknown, error) = head(7, 0);
     assert_eq!(error, HeaderError::UnknownApi(unknown));
-    for (api, version) in [(Api::ApiVersions, 99), (Api::Produce, 2), (Api::Fetch, -1)] {
+    for (api, version) in [(Api::ApiVersions, 99), (Api::OffsetCommit, 0), (Api::Fetch, -1)] {
         let (head, error) = head(api.key(), version);
         assert_eq!(error, HeaderError::UnsupportedVersion { api, head });
     }

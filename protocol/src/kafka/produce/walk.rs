@@ -52,7 +52,8 @@ pub struct PartitionWalk<'a> {
 impl<'a> ProduceWalk<'a> {
     /// Goes over a request's body, and leaves the reader behind it.
     pub fn new(from: &mut Reader<'a>, version: Version) -> Result<Self, DecodeError> {
-        let transactional_id = Wire::decode(from, version)?;
+        let transactional_id =
+            if version.number >= 3 { Wire::decode(from, version)? } else { None };
         let acks = Wire::decode(from, version)?;
         let timeout_ms = Wire::decode(from, version)?;
         let topic_count = count(from, version, Cap::Topics, TopicWalk::min_bytes(version))?;
@@ -83,7 +84,9 @@ impl<'a> ProduceWalk<'a> {
     /// nothing of whether the request is whole.
     pub fn first_records_at(mut from: Reader<'_>, version: Version) -> Option<usize> {
         let all_bytes = from.left_bytes();
-        let _transactional_id: Option<&str> = Wire::decode(&mut from, version).ok()?;
+        if version.number >= 3 {
+            let _transactional_id: Option<&str> = Wire::decode(&mut from, version).ok()?;
+        }
         let _acks_and_timeout: [u8; 6] = from.array().ok()?;
         let topic_count = array_count(&mut from, version).ok()??;
         let partition_count = TopicWalk::head(&mut from, version).ok()?.partition_count;

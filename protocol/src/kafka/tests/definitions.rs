@@ -318,7 +318,7 @@ fn declared() -> Vec<Ours> {
         name: format!("{api}{what}"),
         api_key: Some(api.key()),
         shape,
-        versions: api.served(),
+        versions: api.current(),
         first_flexible: api.first_flexible(),
     };
     let both = |&api: &Api| {
