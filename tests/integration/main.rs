@@ -22,6 +22,7 @@ mod fixture;
 mod frames;
 mod groups;
 mod health;
+mod legacy_clients;
 mod logins;
 mod lookup;
 mod members;
