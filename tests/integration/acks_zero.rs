@@ -89,9 +89,10 @@ fn producers_that_outrun_the_disk_of_another_shard_lose_nothing() {
         }
     });
     let deadline = Instant::now() + Duration::from_secs(30);
-    while end_offset(&mut client, 0) < (CONNECTIONS * BATCHES).into() && Instant::now() < deadline {
+    while end_offset(&mut client, 0) < i64::from(CONNECTIONS * BATCHES) && Instant::now() < deadline
+    {
         thread::sleep(Duration::from_millis(50));
     }
-    assert_eq!(end_offset(&mut client, 0), (CONNECTIONS * BATCHES).into());
+    assert_eq!(end_offset(&mut client, 0), i64::from(CONNECTIONS * BATCHES));
     fixture.finish();
 }

@@ -6,7 +6,7 @@ use protocol::kafka::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, TopicRequest,
 };
 use protocol::kafka::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, PartitionData, TopicData,
+    DescribeQuorumRequest, DescribeQuorumResponse, QuorumPartition, QuorumTopic,
 };
 use protocol::kafka::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
@@ -54,8 +54,8 @@ fn followers_describe_their_producers() {
 fn unregister_controller_does_not_remove_a_voter() {
     let Some(cluster) = start_cluster("unregister-controller", 1, "") else { return };
     let mut client = Client::connect(cluster.brokers[0].plan.kafka);
-    let partitions = vec![PartitionData::default()];
-    let topics = vec![TopicData { topic_name: "__cluster_metadata", partitions }];
+    let partitions = vec![QuorumPartition::default()];
+    let topics = vec![QuorumTopic { topic_name: "__cluster_metadata", partitions }];
     let response = client.ask(Api::DescribeQuorum, 2, &DescribeQuorumRequest { topics });
     let voter = response.read::<DescribeQuorumResponse<'_>>().topics[0].partitions[0].leader_id;
     let unknown = ErrorCode::ControllerIdNotRegistered;

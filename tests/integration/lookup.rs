@@ -151,7 +151,7 @@ fn an_unset_max_timestamp_does_not_bypass_timestamp_validation() {
     assert_eq!(wire.create_topic("t", 1, &[]).unwrap(), 0);
     let (error, _) =
         wire.produce("t", 0, &misstated(Compression::Gzip, -1, &[NOW, 1 << 50], b"v")).unwrap();
-    assert_eq!(error, ErrorCode::InvalidTimestamp.code().into());
+    assert_eq!(error, i64::from(ErrorCode::InvalidTimestamp.code()));
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Writes the seeds of the batch, decompress, message_set and native targets. `ci/fuzz --seeds` runs it.
+//! Writes the seeds of the batch, decompress, message_set and native targets.
+//! `ci/fuzz --seeds` runs it.
 
 use std::fs;
 use std::path::Path;

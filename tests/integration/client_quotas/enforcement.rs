@@ -66,7 +66,7 @@ fn a_native_consumer_has_the_quota_of_its_client_id() {
         return;
     }
     let server = start_with_fetch_quota();
-    let topic = crate::groups::look_up(&mut server.connect(), TOPIC).0;
+    let topic = crate::groups::member::look_up(&mut server.connect(), TOPIC).0;
     let partition = TopicPartition { topic, index: PartitionIndex::new(0).unwrap() };
     let entries = [fetch::Entry { partition, leader_epoch: -1, offset: 0, bytes_max: 1 << 20 }];
     let request = fetch::Request {

@@ -100,7 +100,7 @@ fn entry<'a>(
         value: config.value.as_deref(),
         read_only: config.read_only,
         is_default: match resource_type {
-            resource::TOPIC => config.source != Source::Topic,
+            resource::TOPIC => config.source != Source::DynamicTopic,
             _ => config.source == Source::Default,
         },
         config_source: config.source.code(),
