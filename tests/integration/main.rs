@@ -4,9 +4,11 @@
 //! are about the protocol against Apache Kafka.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests fail as tests do")]
 
+mod acks_zero;
 mod admin;
 mod batches;
 mod client_quotas;
+mod cluster_admin;
 mod compaction;
 mod configs;
 mod consume_group;
@@ -20,11 +22,13 @@ mod fixture;
 mod frames;
 mod groups;
 mod health;
+mod legacy_clients;
 mod logins;
 mod logs;
 mod lookup;
 mod members;
 mod native;
+mod old_versions;
 mod outages;
 mod producers;
 mod quotas;

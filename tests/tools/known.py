@@ -195,7 +195,6 @@ UNSERVED = [
     ("no delegation tokens yet", """
         CreateDelegationToken(38) RenewDelegationToken(39)
         ExpireDelegationToken(40) DescribeDelegationToken(41)"""),
-    ("coordinators are not registered one by one", "UnregisterController(94)"),
     ("what brokers ask each other about share groups is not offered to clients", """
         InitializeShareGroupState(83) ReadShareGroupState(84) WriteShareGroupState(85) DeleteShareGroupState(86)
         ReadShareGroupStateSummary(87)"""),
@@ -205,6 +204,12 @@ for reason, names in UNSERVED:
     for name in map(re.escape, names.split()):
         KNOWN += [("kafka-broker-api-versions", rf"- {name}: \d+( to \d+)? \[usable: \d+\],?", reason),
                   ("kafka-broker-api-versions", rf"\+ {name}: UNSUPPORTED,?", reason)]
+
+# Versions that Kafka 4 removed (KIP-896) and Corelog still serves.
+for name, kafkas, ours in [("ListOffsets(2)", 1, 0), ("OffsetCommit(8)", 2, 1), ("CreateTopics(19)", 2, 0),
+                           ("DeleteTopics(20)", 1, 0), ("DescribeConfigs(32)", 1, 0)]:
+    KNOWN += [("kafka-broker-api-versions", rf"{sign} {re.escape(name)}: {oldest} to \d+ \[usable: \d+\],?",
+               "old clients still need these versions") for sign, oldest in (("-", kafkas), (r"\+", ours))]
 
 # Features that only Kafka has, and what its tool says when it is to raise all of them.
 FEATURES = "Corelog agrees on features of its own formats; of Kafka's it has group.version, transaction.version, share.version and streams.version"

@@ -12,7 +12,7 @@ use ::metadata::control::Refusal;
 use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::frame::PREFIX_BYTES;
-use protocol::kafka::header::HeaderError;
+use protocol::kafka::header::{HeaderError, peek_client_id};
 use protocol::kafka::produce::walk::ProduceWalk;
 use protocol::kafka::{Api, RequestHeader};
 use protocol::reader::{DecodeError, Reader};
@@ -29,7 +29,7 @@ use crate::server::login::{self, Login};
 use crate::server::pending::Pending;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
-use crate::shard::metrics::Stage;
+use crate::shard::metrics::{Count, Stage};
 
 // A file for each API; [`serve`] below says which is whose.
 mod add_offsets_to_txn;
@@ -98,8 +98,13 @@ mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 pub(in crate::server) mod write_txn_markers;
+
+/// How often an unsupported request is logged for one client id, API and version.
+const UNSUPPORTED_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const LOGGED_CLIENT_ID_BYTES_MAX: usize = 256;
 
 /// One request: who asks, how, and the bytes.
 pub(crate) struct Request {
@@ -322,12 +327,30 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
         Err(HeaderError::UnsupportedVersion { api: Api::ApiVersions, head }) => {
             owe(Api::ApiVersions, api_versions::unknown_version(head.correlation_id))
         }
-        Err(error) => {
-            let caller = connection.caller();
-            tracing::info!(peer = %connection.peer, user = caller.principal.to_string(), %error, "a request that is not served");
-            Handled::Close("a request that is not served")
-        }
+        Err(HeaderError::Malformed(_)) => Handled::Close("the request header cannot be decoded"),
+        Err(error) => reject_unsupported(connection, &frame, &error),
     }
+}
+
+/// Closes the connection, as Kafka does. Clients retry without naming the cause, so the log line
+/// identifies the client, but only once.
+#[cold]
+fn reject_unsupported(connection: &Connection, frame: &[u8], error: &HeaderError) -> Handled {
+    connection.shard.metrics.add(Count::UnsupportedRequests, 1);
+    let client_id = peek_client_id(frame).unwrap_or_default();
+    let client_id = &client_id[..client_id.floor_char_boundary(LOGGED_CLIENT_ID_BYTES_MAX)];
+    let api_and_version = frame.first_chunk::<4>();
+    if connection.may_log((client_id, api_and_version), UNSUPPORTED_LOG_INTERVAL) {
+        let user = connection.caller().principal.to_string();
+        tracing::warn!(
+            peer = %connection.peer,
+            user,
+            client_id,
+            %error,
+            "unsupported request; the connection is closed and the client may need an upgrade"
+        );
+    }
+    Handled::Close("")
 }
 
 /// Whether native clients ask for it in Kafka's words, because frames of its own would say the same: who coordinates a
@@ -353,7 +376,7 @@ pub(in crate::server) async fn serve_carried(
         arrived,
         caller: connection.caller(),
         client: Rc::clone(&connection.client),
-        account: connection.account(""),
+        account: connection.native_account(),
     };
     let rights = request.rights();
     let answer = match api {
@@ -475,6 +498,7 @@ serve! {
     DescribeShareGroupOffsets => describe_share_group_offsets;
     AlterShareGroupOffsets => alter_share_group_offsets;
     DeleteShareGroupOffsets => delete_share_group_offsets;
+    UnregisterController => unregister_controller;
 }
 
 fn owe(api: Api, answer: Result<Answer, Broken>) -> Handled {
