@@ -1,10 +1,10 @@
-"""The gap of each member when one more joins a large group of the new protocol (KIP-848).
+"""Measures consumption pauses when a member joins a large KIP-848 group.
 
   groups-join.py BOOTSTRAP MEMBERS PARTITIONS
 
-Stock clients (confluent-kafka) read the topic `stream`, into which ten records a second and partition go.
-A gap is the longest silence of a partition as its reader sees it; the partitions that stayed with their
-member should not notice the join. `bench/groups join` starts this.
+confluent-kafka consumers read the topic `stream`, which receives ten records per second per
+partition. A gap is the longest time between two records of a partition, as seen by its consumer.
+Partitions that are not reassigned should be unaffected by the join. Run by `bench/groups join`.
 """
 
 import sys
@@ -58,7 +58,7 @@ def run_for(members, seconds):
 
 
 def gap(times, begin, end):
-    """The longest silence within a window."""
+    """Returns the longest interval without a record between `begin` and `end`."""
     inside = [begin] + [it for it in times if begin < it < end] + [end]
     return max(later - sooner for sooner, later in zip(inside, inside[1:]))
 
@@ -70,26 +70,26 @@ def main():
     while sum(len(member.owned()) for member in members) < partitions or not all(it.owned() for it in members):
         run_for(members, 0.5)
         if time.monotonic() - began > 120:
-            sys.exit("the members did not get their shares within 120 s")
-    print(f"{count} members shared out {partitions} partitions {time.monotonic() - began:.1f} s after the first subscribed")
+            sys.exit("the members did not get their assignments within 120 s")
+    print(f"{count} members were assigned {partitions} partitions {time.monotonic() - began:.1f} s after the first subscribed")
     stop = threading.Event()
     producer = threading.Thread(target=produce, args=(bootstrap, partitions, stop))
     producer.start()
     run_for(members, 5)
     before = [member.owned() for member in members]
-    calm = time.monotonic()
+    baseline_start = time.monotonic()
     run_for(members, WINDOW)
     joined = time.monotonic()
     members.append(Member(bootstrap))
-    shared = None
-    while time.monotonic() < joined + 60 and (shared is None or time.monotonic() < joined + WINDOW):
+    assigned_at = None
+    while time.monotonic() < joined + 60 and (assigned_at is None or time.monotonic() < joined + WINDOW):
         run_for(members, 0.1)
-        if shared is None and members[-1].owned():
-            shared = time.monotonic()
-    if shared is None:
-        sys.exit("the new member got no share within 60 s")
+        if assigned_at is None and members[-1].owned():
+            assigned_at = time.monotonic()
+    if assigned_at is None:
+        sys.exit("the new member got no assignment within 60 s")
     run_for(members, 2)
-    end = max(joined + WINDOW, shared + 2)
+    end = max(joined + WINDOW, assigned_at + 2)
     stop.set()
     producer.join()
     rows, moved = [], []
@@ -97,14 +97,14 @@ def main():
         stayed = had & member.owned()
         moved += had - stayed
         times = [member.seen.get(partition, []) for partition in stayed]
-        rows.append((max(gap(it, calm, joined) for it in times), max(gap(it, joined, end) for it in times)))
+        rows.append((max(gap(it, baseline_start, joined) for it in times), max(gap(it, joined, end) for it in times)))
     after = sorted(1e3 * row[1] for row in rows)
-    calmly = sorted(1e3 * row[0] for row in rows)
+    baseline = sorted(1e3 * row[0] for row in rows)
     arrival = [min(members[-1].seen.get(partition, [end])) - joined for partition in moved]
     print()
-    print(f"| a member's longest gap on partitions that it kept, {count} members, a record each {1e3 / RATE:.0f} ms | median | largest |")
+    print(f"| a member's longest gap on partitions that it kept, {count} members, a record every {1e3 / RATE:.0f} ms | median | largest |")
     print("|---|---|---|")
-    print(f"| in {WINDOW:.0f} s before | {calmly[len(calmly) // 2]:.0f} ms | {calmly[-1]:.0f} ms |")
+    print(f"| in {WINDOW:.0f} s before | {baseline[len(baseline) // 2]:.0f} ms | {baseline[-1]:.0f} ms |")
     print(f"| in {end - joined:.0f} s from the join on | {after[len(after) // 2]:.0f} ms | {after[-1]:.0f} ms |")
     print(f"| {len(moved)} partitions moved; the new member's first record of each | {1e3 * sorted(arrival)[len(arrival) // 2]:.0f} ms | {1e3 * max(arrival):.0f} ms |")
     print()

@@ -6,9 +6,9 @@
 # What happens: all that follows "password=" is the password, ",iterations=8192" too, and the iterations stay at their default. A "]" in the
 #   password is left out. The tool ends with 0 both times, and the user cannot log in with the password that was meant.
 # Seen:
-#   [iterations=8192,password=tulip]: exit 0, 8192 iterations; tulip logs in
-#   [password=tulip,iterations=8192]: exit 0, 4096 iterations; tulip is refused; tulip,iterations=8192 logs in
-#   [password=tu]lip]: exit 0, 4096 iterations; tu]lip is refused; tulip logs in
+#   [iterations=8192,password=tulip]: exit 0, 8192 iterations; tulip is accepted
+#   [password=tulip,iterations=8192]: exit 0, 4096 iterations; tulip is refused; tulip,iterations=8192 is accepted
+#   [password=tu]lip]: exit 0, 4096 iterations; tu]lip is refused; tulip is accepted
 set -u
 if [ "${1:-}" != limited ]; then # runs itself under a time limit, and ends it when interrupted
     timeout -k 5 115 bash "$0" limited &
@@ -66,12 +66,12 @@ import org.apache.kafka.common.errors.SaslAuthenticationException;
 class Program {
     static String plain, sasl;
 
-    static String login(String user, String password) throws Exception {
+    static String authenticate(String user, String password) throws Exception {
         try (var admin = Admin.create(Map.of("bootstrap.servers", sasl, "security.protocol", "SASL_PLAINTEXT",
             "sasl.mechanism", "SCRAM-SHA-256", "sasl.jaas.config",
             "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"" + user + "\" password=\"" + password + "\";"))) {
             admin.describeCluster().clusterId().get();
-            return password + " logs in";
+            return password + " is accepted";
         } catch (ExecutionException error) {
             if (error.getCause() instanceof SaslAuthenticationException) return password + " is refused";
             throw error;
@@ -85,7 +85,7 @@ class Program {
             .redirectError(ProcessBuilder.Redirect.INHERIT).start().waitFor();
         Thread.sleep(1000); // the broker learns of it a moment after the controller
         List<String> outcomes = new ArrayList<>();
-        for (String password : passwords) outcomes.add(login(user, password));
+        for (String password : passwords) outcomes.add(authenticate(user, password));
         try (var admin = Admin.create(Map.of("bootstrap.servers", plain))) {
             int iterations = admin.describeUserScramCredentials().description(user).get().credentialInfos().get(0).iterations();
             System.out.println(setting + ": exit " + code + ", " + iterations + " iterations; " + String.join("; ", outcomes));
@@ -102,9 +102,9 @@ class Program {
 }
 END
 seen=$("${java[@]}" "$work/Program.java" "127.0.0.1:$port" "127.0.0.1:$((port + 2))" 2> "$work/log") || unable "the program"
-described='[iterations=8192,password=tulip]: exit 0, 8192 iterations; tulip logs in
-[password=tulip,iterations=8192]: exit 0, 4096 iterations; tulip is refused; tulip,iterations=8192 logs in
-[password=tu]lip]: exit 0, 4096 iterations; tu]lip is refused; tulip logs in'
+described='[iterations=8192,password=tulip]: exit 0, 8192 iterations; tulip is accepted
+[password=tulip,iterations=8192]: exit 0, 4096 iterations; tulip is refused; tulip,iterations=8192 is accepted
+[password=tu]lip]: exit 0, 4096 iterations; tu]lip is refused; tulip is accepted'
 echo "$seen"
 [ "$seen" = "$described" ] && { echo "It is still so."; exit 0; }
 echo "It has changed. Described is:"; echo "$described"; exit 1

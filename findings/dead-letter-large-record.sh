@@ -81,7 +81,7 @@ class Program {
         return new AlterConfigOp(new ConfigEntry(name, value), AlterConfigOp.OpType.SET);
     }
 
-    /** Rejects as many records of the topic, in a group of the same name, and says what the commit answered. */
+    /** Rejects as many records of the topic, in a group of the same name, and says what the commit returned. */
     static String reject(String topic, int count) {
         Map<String, Object> settings = Map.of("bootstrap.servers", broker, "group.id", topic, "share.acknowledgement.mode", "explicit");
         try (var worker = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
@@ -99,16 +99,16 @@ class Program {
     }
 
     /** What arrives in the queue within five seconds. */
-    static List<ConsumerRecord<String, String>> letters(String queue) {
-        List<ConsumerRecord<String, String>> letters = new ArrayList<>();
+    static List<ConsumerRecord<String, String>> deadLetters(String queue) {
+        List<ConsumerRecord<String, String>> deadLetters = new ArrayList<>();
         Map<String, Object> settings = Map.of("bootstrap.servers", broker, "auto.offset.reset", "earliest");
         try (var reader = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             reader.assign(List.of(new TopicPartition(queue, 0)));
             for (long end = System.nanoTime() + 5_000_000_000L; System.nanoTime() < end;) {
-                reader.poll(Duration.ofMillis(200)).forEach(letters::add);
+                reader.poll(Duration.ofMillis(200)).forEach(deadLetters::add);
             }
         }
-        return letters;
+        return deadLetters;
     }
 
     public static void main(String[] arguments) throws Exception {
@@ -126,7 +126,7 @@ class Program {
                 producer.send(new ProducerRecord<>(topic, "large", "x".repeat(size))).get();
                 producer.send(new ProducerRecord<>(topic, "small", "x")).get();
                 String outcome = reject(topic, 2);
-                System.out.println(size + " bytes: " + outcome + ", in the queue: " + letters(queue).stream().map(r -> r.key()).toList());
+                System.out.println(size + " bytes: " + outcome + ", in the queue: " + deadLetters(queue).stream().map(r -> r.key()).toList());
             }
         }
     }

@@ -85,7 +85,7 @@ class Program {
         return new AlterConfigOp(new ConfigEntry(name, value), AlterConfigOp.OpType.SET);
     }
 
-    /** Rejects as many records of the topic, in a group of the same name, and says what the commit answered. */
+    /** Rejects as many records of the topic, in a group of the same name, and says what the commit returned. */
     static String reject(String topic, int count) {
         Map<String, Object> settings = Map.of("bootstrap.servers", broker, "group.id", topic, "share.acknowledgement.mode", "explicit");
         try (var worker = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
@@ -103,16 +103,16 @@ class Program {
     }
 
     /** What arrives in the queue within five seconds. */
-    static List<ConsumerRecord<String, String>> letters(String queue) {
-        List<ConsumerRecord<String, String>> letters = new ArrayList<>();
+    static List<ConsumerRecord<String, String>> deadLetters(String queue) {
+        List<ConsumerRecord<String, String>> deadLetters = new ArrayList<>();
         Map<String, Object> settings = Map.of("bootstrap.servers", broker, "auto.offset.reset", "earliest");
         try (var reader = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             reader.assign(List.of(new TopicPartition(queue, 0)));
             for (long end = System.nanoTime() + 5_000_000_000L; System.nanoTime() < end;) {
-                reader.poll(Duration.ofMillis(200)).forEach(letters::add);
+                reader.poll(Duration.ofMillis(200)).forEach(deadLetters::add);
             }
         }
-        return letters;
+        return deadLetters;
     }
 
     static void attempt(String topic, String queue, Map<String, String> queueSettings) throws Exception {
@@ -125,11 +125,11 @@ class Program {
             producer.send(new ProducerRecord<>(topic, "job")).get();
         }
         String outcome = reject(topic, 1);
-        int letters = letters(queue).size();
+        int deadLetters = deadLetters(queue).size();
         long lag = admin.listShareGroupOffsets(Map.of(topic, new ListShareGroupOffsetsSpec())).partitionsToOffsetInfo(topic).get()
             .get(new TopicPartition(topic, 0)).lag().orElseThrow();
         System.out.println(queue + (queueSettings.isEmpty() ? ", not enabled" : ", enabled") + ": setting taken, " + outcome
-            + ", lag " + lag + ", dead letters: " + letters);
+            + ", lag " + lag + ", dead letters: " + deadLetters);
     }
 
     public static void main(String[] arguments) throws Exception {

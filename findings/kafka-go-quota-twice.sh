@@ -3,7 +3,7 @@
 #
 # Versions: github.com/segmentio/kafka-go 0.4.51, franz-go 1.22.4 (for comparison) and its kadm 1.20.1, Apache Kafka 4.4.0.
 # Expected: a producer that is over its quota becomes slower, and that is all.
-# What happens: Kafka answers the large record at once, says how long to wait (15 s here), and does not read from that connection meanwhile.
+# What happens: Kafka responds to the large record at once, says how long to wait (15 s here), and does not read from that connection meanwhile.
 #   kafka-go sends the next record without waiting, gives up on it after its WriteTimeout (10 s by default), and sends it again. When the
 #   wait is over, the broker reads the first request too. The program sees no error.
 # Seen:
@@ -93,7 +93,7 @@ func main() {
 	for _, value := range values {
 		must(0, franz.ProduceSync(ctx, &kgo.Record{Topic: "franz-go", Value: value}).FirstErr())
 	}
-	// franz-go has waited as long as the broker holds back a connection, so kafka-go's wait is over too.
+	// franz-go has waited as long as the broker throttles a connection, so kafka-go's wait is over too.
 	for _, topic := range []string{"franz-go", "kafka-go"} {
 		end, _ := must(admin.ListEndOffsets(ctx, topic)).Lookup(topic, 0)
 		reader := must(kgo.NewClient(kgo.SeedBrokers(broker), kgo.ConsumeTopics(topic)))

@@ -4,8 +4,8 @@
 # Versions: github.com/segmentio/kafka-go 0.4.51, franz-go 1.22.4 (it writes), Apache Kafka 4.4.0.
 # Expected: "With ReadCommitted only non-transactional and committed records are visible", says the field's comment. The topic
 #   holds one aborted transaction and one committed one, of one record each, and a last record without one: two records are to be seen.
-# What happens: five come. A broker only holds back what is still open; to leave out aborted records by the list that comes
-#   with each answer, and control batches by their flag, is the client's work. kafka-go reads past both. A mark can be told by
+# What happens: five come. A broker only withholds what is still open; to leave out aborted records by the list that comes
+#   with each response, and control batches by their flag, is the client's work. kafka-go reads past both. A mark can be recognized by
 #   its key of four bytes alone (version, then 0 for an abort and 1 for a commit), and fails in most programs' decoding.
 # Seen:
 #   0 key "" value "aborted"

@@ -8,8 +8,8 @@
 #   standard is refused, as if its password were wrong.
 # Seen:
 #   Java: both log in
-#   franz-go: grün-m2 logs in, grün-m² logs in
-#   kafka-go: grün-m2 logs in, grün-m² is refused
+#   franz-go: grün-m2 is accepted, grün-m² is accepted
+#   kafka-go: grün-m2 is accepted, grün-m² is refused
 set -u
 if [ "${1:-}" != limited ]; then # runs itself under a time limit, and ends it when interrupted
     timeout -k 5 115 bash "$0" limited &
@@ -124,7 +124,7 @@ func kafkaGo(user, password string) error {
 
 func outcome(err error) string {
 	if err == nil {
-		return "logs in"
+		return "is accepted"
 	}
 	if errors.Is(err, kafkago.SASLAuthenticationFailed) || errors.Is(err, kerr.SaslAuthenticationFailed) {
 		return "is refused"
@@ -132,8 +132,8 @@ func outcome(err error) string {
 	return err.Error()
 }
 
-func try(name string, login func(user, password string) error) {
-	fmt.Printf("%s: grün-m2 %s, grün-m² %s\n", name, outcome(login("anna", "grün-m2")), outcome(login("berta", "grün-m²")))
+func try(name string, authenticate func(user, password string) error) {
+	fmt.Printf("%s: grün-m2 %s, grün-m² %s\n", name, outcome(authenticate("anna", "grün-m2")), outcome(authenticate("berta", "grün-m²")))
 }
 
 func main() {
@@ -148,8 +148,8 @@ END
 sasl=127.0.0.1:$((port + 2))
 seen=$({ "${java[@]}" Users.java "127.0.0.1:$port" "$sasl" && ./program "$sasl"; } 2> "$work/log") || unable "a program"
 described='Java: both log in
-franz-go: grün-m2 logs in, grün-m² logs in
-kafka-go: grün-m2 logs in, grün-m² is refused'
+franz-go: grün-m2 is accepted, grün-m² is accepted
+kafka-go: grün-m2 is accepted, grün-m² is refused'
 echo "$seen"
 [ "$seen" = "$described" ] && { echo "It is still so."; exit 0; }
 echo "It has changed. Described is:"; echo "$described"; exit 1

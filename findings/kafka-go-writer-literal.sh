@@ -4,7 +4,7 @@
 # Versions: github.com/segmentio/kafka-go 0.4.51, Apache Kafka 4.4.0.
 # Expected: WriterConfig, which NewWriter takes, is deprecated in favour of the fields of Writer itself, so both should write alike.
 # What happens: what is left out of WriterConfig means acks from all replicas, what is left out of Writer means none. Without
-#   them no refusal comes back: here a record without a key for a compacted topic, which Kafka does not take. A topic that was
+#   them no error comes back: here a record without a key for a compacted topic, which Kafka does not take. A topic that was
 #   full of errors under the old call is silent, and empty, under the new one.
 # Seen:
 #   NewWriter: refused
@@ -101,7 +101,7 @@ func main() {
 	report("NewWriter", kafka.NewWriter(kafka.WriterConfig{Brokers: []string{broker}, Topic: "compacted"}))
 	report("Writer{}", &kafka.Writer{Addr: kafka.TCP(broker), Topic: "compacted"})
 
-	// An answered record behind it: what came before has been dealt with.
+	// An acknowledged record behind it: what came before has been dealt with.
 	last := kafka.Writer{Addr: kafka.TCP(broker), Topic: "compacted", RequiredAcks: kafka.RequireAll}
 	must(last.WriteMessages(ctx, kafka.Message{Key: []byte("last")}))
 	end, err := leader.ReadLastOffset()

@@ -2,13 +2,13 @@
 # kafka-python cannot log in by SCRAM as a user whose name has a "=", and reports a time-out.
 #
 # Versions: kafka-python 3.0.13, aiokafka 0.14.0 and confluent-kafka 2.16.2 (for comparison), Apache Kafka 4.4.0.
-# Expected: a user whom Kafka knows can log in with any client, or is told that the login failed.
+# Expected: a user whom Kafka knows can log in with any client, or gets an authentication error.
 # What happens: in SCRAM a "=" in the name must be sent as "=3D". kafka-python sends the name as it is, and is not let in. The program
 #   waits, and then gets "Unable to bootstrap", which sends one looking at the network.
 # Seen:
-#   confluent-kafka: billing logs in, team=billing logs in
-#   aiokafka: billing logs in, team=billing logs in
-#   kafka-python: billing logs in, team=billing gets KafkaTimeoutError
+#   confluent-kafka: billing is accepted, team=billing is accepted
+#   aiokafka: billing is accepted, team=billing is accepted
+#   kafka-python: billing is accepted, team=billing gets KafkaTimeoutError
 set -u
 if [ "${1:-}" != limited ]; then # runs itself under a time limit, and ends it when interrupted
     timeout -k 5 115 bash "$0" limited &
@@ -84,30 +84,30 @@ def with_confluent(user):
 
 
 def with_aiokafka(user):
-    async def login():
+    async def connect():
         async with aiokafka.AIOKafkaProducer(**settings(user)):
             pass
-    asyncio.run(login())
+    asyncio.run(connect())
 
 
 def with_kafka_python(user):
     kafka.KafkaAdminClient(**settings(user)).close()
 
 
-for name, login in ("confluent-kafka", with_confluent), ("aiokafka", with_aiokafka), ("kafka-python", with_kafka_python):
+for name, authenticate in ("confluent-kafka", with_confluent), ("aiokafka", with_aiokafka), ("kafka-python", with_kafka_python):
     outcomes = []
     for user in users:
         try:
-            login(user)
-            outcomes.append(f"{user} logs in")
+            authenticate(user)
+            outcomes.append(f"{user} is accepted")
         except Exception as error:
             outcomes.append(f"{user} gets {type(error).__name__}")
     print(f"{name}: {', '.join(outcomes)}")
 END
 seen=$("$work/venv/bin/python" "$work/program.py" "127.0.0.1:$port" "127.0.0.1:$((port + 2))" 2> "$work/log") || unable "the program"
-described='confluent-kafka: billing logs in, team=billing logs in
-aiokafka: billing logs in, team=billing logs in
-kafka-python: billing logs in, team=billing gets KafkaTimeoutError'
+described='confluent-kafka: billing is accepted, team=billing is accepted
+aiokafka: billing is accepted, team=billing is accepted
+kafka-python: billing is accepted, team=billing gets KafkaTimeoutError'
 echo "$seen"
 [ "$seen" = "$described" ] && { echo "It is still so."; exit 0; }
 echo "It has changed. Described is:"; echo "$described"; exit 1

@@ -4,7 +4,7 @@
 # Versions: kafkajs 2.2.4, Apache Kafka 4.4.0.
 # Expected: alterConfigs with max.message.bytes changes max.message.bytes, as kafka-configs --alter does.
 # What happens: kafkajs has only the old AlterConfigs request, which replaces the topic's whole configuration. Here a compacted topic
-#   that keeps its records for ever becomes one whose records are deleted after a week. The answer reports success.
+#   that keeps its records for ever becomes one whose records are deleted after a week. The response reports success.
 # Seen:
 #   before: cleanup.policy=compact retention.ms=-1 max.message.bytes=1048588
 #   after: cleanup.policy=delete retention.ms=604800000 max.message.bytes=2000000
@@ -58,8 +58,8 @@ const topic = { type: ConfigResourceTypes.TOPIC, name: 'accounts' }
 const names = ['cleanup.policy', 'retention.ms', 'max.message.bytes']
 
 async function show(when) {
-  const answer = await admin.describeConfigs({ resources: [{ ...topic, configNames: names }] })
-  const values = new Map(answer.resources[0].configEntries.map(entry => [entry.configName, entry.configValue]))
+  const response = await admin.describeConfigs({ resources: [{ ...topic, configNames: names }] })
+  const values = new Map(response.resources[0].configEntries.map(entry => [entry.configName, entry.configValue]))
   console.log(`${when}: ${names.map(name => `${name}=${values.get(name)}`).join(' ')}`)
 }
 

@@ -2,9 +2,9 @@
 # kafkajs calls a consumer group of the new protocol dead while it works, and reports offsets as set that stay as they are.
 #
 # Versions: kafkajs 2.2.4, confluent-kafka 2.16.2 (the group's member), Apache Kafka 4.4.0.
-# Expected: describeGroups tells of the member, and setOffsets refuses ("must have no running instances"), as both do for a group
+# Expected: describeGroups reports the member, and setOffsets refuses ("must have no running instances"), as both do for a group
 #   of the classic protocol.
-# What happens: the request that kafkajs knows answers "Dead" with no members for a group of KIP-848, since that is how it says "no
+# What happens: the request that kafkajs knows returns "Dead" with no members for a group of KIP-848, since that is how it says "no
 #   such classic group". So monitoring sees a dead group, and setOffsets takes it for an idle one: it joins as a second member, is
 #   given no partition to commit for, and resolves. The group's offset, 7, is not the 3 that was asked for.
 # Seen:

@@ -2,9 +2,9 @@
 # kafkajs: the first subscribe to a new topic fails although it makes the topic; the same call succeeds right afterwards.
 #
 # Versions: kafkajs 2.2.4, Apache Kafka 4.4.0 with its default auto.create.topics.enable=true.
-# Expected: allowAutoTopicCreation (true unless told otherwise) makes the missing topic and subscribe() resolves; or no topic is made.
-# What happens: the request for metadata has the topic made and is answered "unknown topic" while that goes on, and subscribe() fails
-#   with this answer. A service that is started before there is a topic ends the first time, and never again, so that nobody can
+# Expected: allowAutoTopicCreation (true unless configured otherwise) makes the missing topic and subscribe() resolves; or no topic is made.
+# What happens: the request for metadata has the topic made and gets "unknown topic" while that goes on, and subscribe() fails
+#   with this response. A service that is started before there is a topic ends the first time, and never again, so that no developer can
 #   reproduce it.
 # Seen:
 #   first subscribe: This server does not host this topic-partition

@@ -2,7 +2,7 @@
 # kafkajs writes records twice into healthy partitions when another partition of the same send is refused.
 #
 # Versions: kafkajs 2.2.4, Apache Kafka 4.4.0.
-# Expected: what was acknowledged is not sent again. A topic of four partitions is deleted and made anew with two; the next send of 20
+# Expected: what was acknowledged is not sent again. A topic of four partitions is deleted and recreated with two; the next send of 20
 #   records, spread over the four that the producer knows, is refused for the partitions that are gone and put right by a retry.
 # What happens: the retry takes all 20 records, also the ten that partitions 0 and 1 had acknowledged. send() resolves once, and there
 #   are 30 records in the topic.

@@ -2,7 +2,7 @@
 # The same pattern subscription reads fewer topics once group.protocol is "consumer".
 #
 # Versions: confluent-kafka 2.16.2 (librdkafka 2.16.0), Apache Kafka 4.4.0.
-# Expected: group.protocol (KIP-848) changes how partitions are handed out, not which topics "^shop.orders" stands for.
+# Expected: group.protocol (KIP-848) changes how partitions are assigned, not which topics "^shop.orders" stands for.
 # What happens: under the classic protocol librdkafka matches the pattern itself, and it may match the beginning of a name. Under
 #   the new one the broker does it, and the pattern must match the whole name. No error comes, the other topics are just not read.
 #   "^shop.orders.*" means the same to both.

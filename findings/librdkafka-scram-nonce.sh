@@ -1,13 +1,13 @@
 #!/bin/bash
-# librdkafka before 2.6.1 cannot log in to Kafka 4.4 by SCRAM, and is told that its right password is wrong.
+# librdkafka before 2.6.1 cannot log in to Kafka 4.4 by SCRAM, and gets an error saying that its right password is wrong.
 #
 # Versions: confluent-kafka 2.6.0 and 2.6.1, each with the librdkafka of that number; Apache Kafka 4.4.0.
-# Expected: a client of late 2024 logs in to a newer broker, or learns that it is too old.
+# Expected: a client of late 2024 authenticates to a newer broker, or learns that it is too old.
 # What happens: the older librdkafka puts its own nonce once more in front of the one that the broker has sent. Kafka compares
-#   the two exactly and refuses. The client hears only of invalid credentials. Distributions ship such versions: Debian 12 has 2.0.2.
+#   the two exactly and refuses. The client sees only invalid credentials. Distributions ship such versions: Debian 12 has 2.0.2.
 # Seen:
 #   2.6.0: refused, invalid credentials
-#   2.6.1: logged in
+#   2.6.1: authenticated
 set -u
 if [ "${1:-}" != limited ]; then # runs itself under a time limit, and ends it when interrupted
     timeout -k 5 115 bash "$0" limited &
@@ -36,9 +36,9 @@ node.id=1
 controller.quorum.voters=1@127.0.0.1:$((port + 1))
 controller.listener.names=CONTROLLER
 sasl.enabled.mechanisms=SCRAM-SHA-512
-listener.name.logins.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
-listener.security.protocol.map=LOGINS:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
-listeners=LOGINS://127.0.0.1:$port,PLAINTEXT://127.0.0.1:$((port + 2)),CONTROLLER://127.0.0.1:$((port + 1))
+listener.name.secure.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+listener.security.protocol.map=SECURE:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+listeners=SECURE://127.0.0.1:$port,PLAINTEXT://127.0.0.1:$((port + 2)),CONTROLLER://127.0.0.1:$((port + 1))
 log.dirs=$work/data
 offsets.topic.replication.factor=1
 offsets.topic.num.partitions=1
@@ -64,7 +64,7 @@ producer = confluent_kafka.Producer({
 })
 try:
     producer.list_topics(timeout=12)
-    outcome = "logged in"
+    outcome = "authenticated"
 except confluent_kafka.KafkaException:
     producer.poll(0)
     outcome = "refused, invalid credentials" if any("invalid credentials" in reason for reason in reasons) else str(reasons)
@@ -79,7 +79,7 @@ for version in 2.6.1 2.6.0; do
     seen=$line${seen:+$'\n'$seen}
 done
 described='2.6.0: refused, invalid credentials
-2.6.1: logged in'
+2.6.1: authenticated'
 echo "$seen"
 [ "$seen" = "$described" ] && { echo "It is still so."; exit 0; }
 echo "It has changed. Described is:"; echo "$described"; exit 1

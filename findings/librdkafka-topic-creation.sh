@@ -4,7 +4,7 @@
 # Versions: confluent-kafka 2.16.2 (librdkafka 2.16.0), Apache Kafka 4.4.0 with its default auto.create.topics.enable=true.
 # Expected: list_topics("name") of the admin client asks and changes nothing. A consumer with allow.auto.create.topics=true ("Allow
 #   automatic topic creation on the broker when subscribing to or assigning non-existent topics") makes the topic it subscribes to.
-# What happens: the other way round. A misspelt name in a health check leaves a topic behind; the consumer is told
+# What happens: the other way round. A misspelt name in a health check leaves a topic behind; the consumer receives
 #   UNKNOWN_TOPIC_OR_PART and the topic never comes.
 # Seen:
 #   after AdminClient.list_topics("looked-at"): looked-at exists
@@ -75,12 +75,12 @@ print('after AdminClient.list_topics("looked-at"):', state("looked-at"))
 
 consumer = Consumer({**broker, "group.id": "readers", "allow.auto.create.topics": True})
 consumer.subscribe(["subscribed-to"])
-deadline, told = time.monotonic() + 8, "no error"
+deadline, reported = time.monotonic() + 8, "no error"
 while time.monotonic() < deadline:
     message = consumer.poll(0.5)
     if message is not None and message.error():
-        told = message.error().name()
-print('after 8 s of Consumer.subscribe(["subscribed-to"]):', state("subscribed-to") + ",", told)
+        reported = message.error().name()
+print('after 8 s of Consumer.subscribe(["subscribed-to"]):', state("subscribed-to") + ",", reported)
 consumer.close()
 END
 seen=$("$work/venv/bin/python" "$work/program.py" "127.0.0.1:$port" 2> "$work/log") || unable "the program"

@@ -4,7 +4,7 @@
 # Versions: github.com/segmentio/kafka-go 0.4.51, @platformatic/kafka 1.35.0 (2.12.1, for newer versions of Node, does the same),
 #   confluent-kafka 2.16.2 (it writes, and reads for comparison), Apache Kafka 4.4.0.
 # Expected: message.timestamp.type=LogAppendTime puts the broker's clock in place of the producers', so readers see when a record came.
-# What happens: Kafka does not write the times of the records anew. It sets one bit in the batch's attributes and the moment as the
+# What happens: Kafka does not write the times of the records again. It sets one bit in the batch's attributes and the moment as the
 #   batch's greatest timestamp; a reader that sees the bit must give each record this time. These two add up the old times.
 # Seen (the record was sent with a timestamp of 1 January 2000):
 #   confluent-kafka: today

@@ -3,9 +3,9 @@
 #
 # Versions: lz4 4.4.5 and kafka-python 3.0.13 (it sends the batches), Apache Kafka 4.4.0.
 # Expected: a record batch of type lz4 holds an LZ4 frame, and lz4.frame.compress() makes one; each LZ4 reader takes it.
-# What happens: Kafka's reader knows frames of independent blocks alone. The library links blocks unless told otherwise, but marks
+# What happens: Kafka's reader knows frames of independent blocks alone. The library links blocks unless configured otherwise, but marks
 #   a frame of a single block (up to 64 KiB) as independent all the same. So a home-made client works until its batches grow. The
-#   answer is then UNKNOWN_SERVER_ERROR (-1), which says nothing of compression. Two frames one behind the other, which the format
+#   response is then UNKNOWN_SERVER_ERROR (-1), which says nothing of compression. Two frames one behind the other, which the format
 #   allows, are refused at any size, with INVALID_RECORD (87); two gzip members or two zstd frames are taken.
 # Seen:
 #   lz4 defaults, 20 kB: taken

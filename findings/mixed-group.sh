@@ -1,5 +1,5 @@
 #!/bin/bash
-# With kafkajs and @platformatic/kafka, members of one group that read different topics leave partitions to nobody.
+# With kafkajs and @platformatic/kafka, members of one group that read different topics leave partitions unassigned.
 #
 # Versions: kafkajs 2.2.4, @platformatic/kafka 1.35.0, Apache Kafka 4.4.0.
 # Expected: two services share a group id, one subscribes to "orders", the other to "payments". Subscriptions belong to the member, so
@@ -8,8 +8,8 @@
 #   member does not read the partition it is given, as it did not ask for this topic. So one partition of four is read. No error comes,
 #   only kafkajs logs a warning.
 # Seen:
-#   kafkajs: some records are read by nobody (5 of 20 were read)
-#   @platformatic/kafka: some records are read by nobody (5 of 20 were read)
+#   kafkajs: some records are never read (5 of 20 were read)
+#   @platformatic/kafka: some records are never read (5 of 20 were read)
 set -u
 if [ "${1:-}" != limited ]; then # runs itself under a time limit, and ends it when interrupted
     timeout -k 5 115 bash "$0" limited &
@@ -93,13 +93,13 @@ for (const [client, join] of Object.entries(joins)) {
     await producer.send({ topic, messages })
   }
   await pause(8000)
-  console.log(`${client}: ${count < 20 ? 'some records are read by nobody' : 'all is read'} (${count} of 20 were read)`)
+  console.log(`${client}: ${count < 20 ? 'some records are never read' : 'all is read'} (${count} of 20 were read)`)
 }
 process.exit(0)
 END
 seen=$(node program.mjs "127.0.0.1:$port" 2> "$work/log") || unable "the program"
 echo "$seen"
-if [ "$(grep -c "read by nobody" <<< "$seen")" -eq 2 ]; then
+if [ "$(grep -c "never read" <<< "$seen")" -eq 2 ]; then
     echo "It is still so."
     exit 0
 fi

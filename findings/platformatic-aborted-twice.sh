@@ -3,10 +3,10 @@
 #
 # Versions: @platformatic/kafka 1.35.0 (2.12.1, for newer versions of Node, does the same), confluent-kafka 2.16.2 (it writes),
 #   Apache Kafka 4.4.0.
-# Expected: isolationLevel READ_COMMITTED shows committed records alone. With one aborted transaction in the answer it does.
-# What happens: the broker's answer lists each aborted transaction by producer and first offset. The client keeps one entry for each
+# Expected: isolationLevel READ_COMMITTED shows committed records alone. With one aborted transaction in the response it does.
+# What happens: the broker's response lists each aborted transaction by producer and first offset. The client keeps one entry for each
 #   producer, so the last one wins, and records of those before it are delivered. Whether it shows depends on how many transactions one
-#   answer holds: a slow test sees nothing, a consumer that catches up gets what was taken back.
+#   response holds: a slow test sees nothing, a consumer that catches up gets what was taken back.
 # Seen:
 #   aborted 1
 #   committed 2

@@ -5,8 +5,8 @@
 #   offset), Apache Kafka 4.4.0.
 # Expected: with automatic commits, which are the default, a consumer that handled one record of ten and is closed has committed
 #   offset 1, and the next one goes on with the second record. confluent-kafka, kafka-python and aiokafka do this.
-# What happens: as soon as an answer of the broker has arrived, its last offset counts as done, while the records wait in the stream.
-#   Nine records are never handled by anybody, without an error. A deployment in the middle of a full topic loses them each time.
+# What happens: as soon as an response of the broker has arrived, its last offset counts as done, while the records wait in the stream.
+#   Nine records are never handled by any consumer, without an error. A deployment in the middle of a full topic loses them each time.
 # Seen:
 #   handled: 1 of 10
 #   committed: offset 10

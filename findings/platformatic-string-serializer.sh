@@ -3,7 +3,7 @@
 #
 # Versions: @platformatic/kafka 1.35.0 (2.12.1, for newer versions of Node, does the same), Apache Kafka 4.4.0.
 # Expected: send() with a Buffer, which is what a value becomes in the end, sends it; a number is turned to text or refused.
-# What happens: the serializer answers undefined, which goes out as null. send() resolves with an offset as always. In a compacted topic
+# What happens: the serializer returns undefined, which goes out as null. send() resolves with an offset as always. In a compacted topic
 #   this is the order to forget the key. In the same way a key that is a Buffer is no key.
 # Seen:
 #   "text": value "text"

@@ -3,7 +3,7 @@
 #
 # Versions: kafka-clients 4.4.0, Apache Kafka 4.4.0.
 # Expected: a user's credentials for SCRAM-SHA-256 and SCRAM-SHA-512 are two, and Admin.alterUserScramCredentials takes a list. Guides
-#   to SCRAM that were written for ZooKeeper set both with one call of kafka-configs.sh.
+#   to SCRAM that were written for ZooKeeper set both with one call of kafka-configs.sh. (terminology: allow)
 # What happens: the controller counts changes by user, whatever the mechanism. The second one is taken for a repetition, the user is
 #   refused, and has neither. One request for each mechanism works.
 # Seen:

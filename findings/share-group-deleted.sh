@@ -4,7 +4,7 @@
 # Versions: Apache Kafka 4.4.0, its command-line tool and broker.
 # Expected: the tool says of a share group "is not a consumer group" and leaves it alone; kafka-share-groups is there for these.
 # What happens: --delete with the same name succeeds, and the share group is gone with its place in the topic. A script that deletes a list
-#   of names and counts on the tool to refuse what is not its own removes somebody's share group.
+#   of names and counts on the tool to refuse what is not its own removes another team's share group.
 # Seen:
 #   list: nothing
 #   describe: Group workers is not a consumer group.

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Two share consumers are both told that they completed the same job.
+# Two share consumers both get confirmation that they completed the same job.
 #
 # Versions: kafka-clients 4.4.0, Apache Kafka 4.4.0.
 # Expected: a worker takes longer than the lock on its record lasts, another one is given the record and completes it. When the slow one

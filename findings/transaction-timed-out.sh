@@ -2,7 +2,7 @@
 # After a transaction has timed out, commitTransaction() ruins a Java producer for good; abortTransaction() leaves it whole.
 #
 # Versions: kafka-clients 4.4.0, Apache Kafka 4.4.0 (which looks for old transactions each 200 ms here, each 10 s by default).
-# Expected: the broker has aborted the transaction, so a commit fails; the program then aborts and begins anew, as the well-known
+# Expected: the broker has aborted the transaction, so a commit fails; the program then aborts and begins again, as the well-known
 #   example does: "For all other exceptions, just abort the transaction and try again."
 # What happens: the failed commit is fatal, and abortTransaction() in the catch block throws as well; only a new producer helps. A
 #   producer in the same state that aborts first, or whose next send fails before it commits, goes on.

@@ -1,4 +1,4 @@
-# One broker with a volume of its own: kubectl apply -f deploy/kubernetes/broker.yaml
+# A standalone broker with a persistent volume: kubectl apply -f deploy/kubernetes/broker.yaml
 apiVersion: v1
 kind: Service
 metadata: {name: corelog}
@@ -27,11 +27,11 @@ spec:
         - name: corelog
           image: corelog:latest
           imagePullPolicy: IfNotPresent
-          # What clients are told to connect to. Those in other namespaces find it, too.
+          # The advertised address includes the namespace, so that it resolves in other namespaces.
           args: [dev, --advertise, corelog.$(NAMESPACE).svc:9092]
           env: [{name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}]
           ports: [{name: kafka, containerPort: 9092}, {name: admin, containerPort: 9644}]
-          # For as long as it takes: nobody is helped by a broker that is stopped while it starts.
+          # Startup has no time limit, because restarting a recovering broker only delays it.
           startupProbe: {httpGet: {path: /health/live, port: admin}, periodSeconds: 1, failureThreshold: 1000000}
           readinessProbe: {httpGet: {path: /health/ready, port: admin}, periodSeconds: 5, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /health/live, port: admin}, timeoutSeconds: 10, failureThreshold: 6}

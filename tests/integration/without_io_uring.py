@@ -1,4 +1,4 @@
-"""Runs a program that cannot use io_uring, as in many containers: a seccomp filter refuses one system call.
+"""Runs a program under a seccomp filter that blocks an io_uring system call, as containers do.
 
     without_io_uring.py setup|enter EPERM|ENOSYS PROGRAM ARGUMENT...
 """

@@ -1,10 +1,10 @@
-// Holds what deploy/kubernetes has against Kubernetes' own rules, with Kubernetes' own code.
+// Validates the manifests in deploy/kubernetes with the Kubernetes libraries.
 //
 //	manifests OUT PATH...
 //
-// Each PATH is a file or a folder with a kustomization. Every object must be known and have no field that Kubernetes does
-// not know, and every pod must pass the level "restricted" of the pod security standards. What a cluster would get is
-// written to OUT, one file for each PATH, for a validator with the published schemas.
+// Each PATH is a file or a kustomization directory. Every object must have a known kind and no
+// unknown fields, and every pod must meet the "restricted" Pod Security Standard. The rendered
+// manifests are written to OUT, one file per PATH, for schema validation.
 package main
 
 import (
@@ -31,7 +31,7 @@ import (
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "use: manifests OUT PATH...")
+		fmt.Fprintln(os.Stderr, "usage: manifests OUT PATH...")
 		os.Exit(2)
 	}
 	checker, err := newChecker()
@@ -41,13 +41,13 @@ func main() {
 		}
 	}
 	if err == nil && checker.pods == 0 {
-		err = errors.New("there was no pod to judge")
+		err = errors.New("the manifests contain no pod template")
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "manifests:", err)
 		os.Exit(1)
 	}
-	fmt.Printf("%d objects are sound, %d kinds of pods pass %q\n", checker.objects, checker.pods, api.LevelRestricted)
+	fmt.Printf("%d objects are valid, %d pod templates pass %q\n", checker.objects, checker.pods, api.LevelRestricted)
 }
 
 type checker struct {
@@ -92,7 +92,7 @@ func (c *checker) path(out, path string) error {
 	}
 }
 
-// What `kubectl apply` would send: the file, or what its kustomization makes.
+// render returns what `kubectl apply` would send: the file, or the output of the kustomization.
 func render(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil || !info.IsDir() {

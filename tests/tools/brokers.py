@@ -1,4 +1,4 @@
-"""The two brokers that are compared, and Kafka's tools beside each in a virtual machine of their own."""
+"""Starts the two brokers under comparison, each with a JVM that runs Kafka's tools."""
 
 import os
 import re
@@ -17,9 +17,9 @@ SMALL_JVM = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 # A cluster id must be the base64 form of 16 bytes; any will do.
 CLUSTER_ID = "Y29yZWxvZy1yZWZlcmVuYw"
 READY_SECONDS = 60
-ANSWER_SECONDS = 120
+RESPONSE_SECONDS = 120
 
-# What both brokers are told, by Kafka's names.
+# Settings for both brokers, by their Kafka names.
 SETTINGS = {
     "offsets.topic.replication.factor": 1,
     "transaction.state.log.replication.factor": 1,
@@ -29,12 +29,12 @@ SETTINGS = {
     "log.retention.hours": 240,
 }
 
-# The tools do not log in, and may do everything.
+# The tools do not authenticate, so the anonymous principal must be a super user.
 SUPER_USER = "User:ANONYMOUS"
 
 
 def free_port():
-    """A port that nobody listens on, of five digits and below those that outgoing connections get."""
+    """Returns an unused five-digit port below the ephemeral range."""
     for port in range(12_000 + os.getpid() * 7 % 9_000, 32_000):
         if port in free_port.given:
             continue
@@ -53,7 +53,7 @@ free_port.given = set()
 
 
 class Broker:
-    """A broker over a directory of its own, on loopback; ended by its process id."""
+    """A broker on loopback with its own directory, and the JVM that runs the tools against it."""
 
     def __init__(self, name, work):
         self.name, self.work = name, work / name
@@ -72,7 +72,7 @@ class Broker:
         return process
 
     def serves(self):
-        """Whether an ApiVersions request is answered."""
+        """Returns whether the broker responds to an ApiVersions request."""
         try:
             with socket.create_connection(("127.0.0.1", self.port), timeout=2) as connection:
                 connection.sendall(bytes([0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255]))
@@ -86,18 +86,18 @@ class Broker:
         while not self.serves():
             if process.poll() is not None or time.monotonic() > deadline:
                 log = (self.work / "broker.log").read_text(errors="replace")
-                raise SystemExit(f"{self.name} does not serve:\n{log[-3000:]}")
+                raise SystemExit(f"{self.name} did not start:\n{log[-3000:]}")
             time.sleep(0.1)
-        # What the tools' own logging would print is no part of what they say.
+        # Turn logging off, so that it does not mix with the output under comparison.
         classes = f"{JAVA}/classes:{JAVA}/kafka/*"
         self.tools = self.spawn(
             [*SMALL_JVM, "-Dorg.apache.logging.log4j.level=OFF", "-cp", classes, "Tools", self.bootstrap],
             "tools.log", stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
-    def ask(self, *words):
-        """A command of the Tools program: its exit code and what it printed."""
-        # Nobody waits for a tool that hangs for ever.
-        watch = threading.Timer(ANSWER_SECONDS, self.tools.kill)
+    def run_tool(self, *words):
+        """Runs a command of Tools.java and returns its exit code and output."""
+        # Kill the JVM if a tool hangs.
+        watch = threading.Timer(RESPONSE_SECONDS, self.tools.kill)
         watch.start()
         try:
             self.tools.stdin.write(("\t".join(words) + "\n").encode())
@@ -105,7 +105,7 @@ class Broker:
             head = self.tools.stdout.readline().split()
             return int(head[0]), self.tools.stdout.read(int(head[1])).decode()
         except (OSError, IndexError):
-            raise SystemExit(f"the tools beside {self.name} have ended at: {' '.join(words)}") from None
+            raise SystemExit(f"the tools JVM for {self.name} exited during: {' '.join(words)}") from None
         finally:
             watch.cancel()
 
@@ -116,8 +116,8 @@ class Broker:
                 process.send_signal(signal.SIGKILL)
                 process.wait()
 
-    def neutral(self, text):
-        """The text without this broker's own addresses and directories."""
+    def normalize(self, text):
+        """Replaces this broker's ports and data directory in `text` with placeholders."""
         text = text.replace(str(self.data), "DIR")
         for port, word in (self.port, "PORT"), (self.second, "PORT2"), (self.third, "PORT3"):
             text = re.sub(rf"\b{port}\b", word, text)
@@ -138,7 +138,7 @@ class Kafka(Broker):
             "log.dirs": self.data,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": SUPER_USER,
-            # Corelog makes as many replicas as there are brokers.
+            # Corelog limits this topic's replication factor to the number of brokers automatically.
             "share.coordinator.state.topic.replication.factor": 1,
             "share.coordinator.state.topic.min.isr": 1,
             **SETTINGS,
@@ -155,8 +155,8 @@ class Corelog(Broker):
     def launch(self):
         config = self.work / "corelog.toml"
         lines = [f'"{name}" = {value}\n' for name, value in SETTINGS.items()]
-        rights = f'authorization = "acl"\nsuper-users = ["{SUPER_USER}"]\n'
-        config.write_text(rights + "[defaults]\n" + "".join(lines))
+        authorization = f'authorization = "acl"\nsuper-users = ["{SUPER_USER}"]\n'
+        config.write_text(authorization + "[defaults]\n" + "".join(lines))
         return self.spawn(
             [CORELOG, "dev", "--dir", str(self.data), "--kafka", self.bootstrap, "--native", f"127.0.0.1:{self.second}",
              "--admin", f"127.0.0.1:{self.third}", "--shards", "2", "--memory", "64MiB", "--config", str(config)],

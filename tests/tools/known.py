@@ -1,18 +1,18 @@
-"""The differences that are known, each as narrow as it can be said, with its reason.
+"""The known differences from Kafka, each as narrow as possible and with its reason.
 
-A row that no difference meets any more fails the run, so that the table shrinks when Corelog learns.
+A row that no longer matches any difference fails the run, so obsolete rows get removed.
 """
 
 import re
 
-MEMBERS = "Corelog bounds groups at 1,000 members unless it is told otherwise"
-LIMITS = "Corelog bounds what strangers may use ([limits]); Kafka does not"
-ADDRESSES = "Corelog's controller is no listener of its own"
+MEMBERS = "Corelog limits groups to 1,000 members by default"
+LIMITS = "Corelog limits client resources by default ([limits]); Kafka does not"
+ADDRESSES = "Corelog has no separate controller listener"
 
 BROKER = "kafka-configs --describe --all --entity-type brokers --entity-name 1"
 TYPES = "types broker 1"
 
-# Parts of what Kafka prints that Corelog prints not, or otherwise: command, what stands there, what stands here, reason.
+# Partial-line differences: command, pattern in Kafka's output, Corelog's text, reason.
 REWRITES = []
 
 # Whole lines: command, line ("-" Apache Kafka, "+" Corelog), reason.
@@ -20,39 +20,39 @@ KNOWN = []
 
 
 def exactly(command, reason, text):
-    """Rows for these lines and no others."""
+    """Returns rows that match exactly these lines."""
     return [(re.escape(command), re.escape(line.strip()), reason) for line in text.strip().splitlines()]
 
 
-def altered(kind, name, arguments, error, refuses="+"):
-    """What kafka-configs says when one side refuses an alteration and the other takes it."""
-    takes = "-" if refuses == "+" else "+"
+def altered(kind, name, arguments, error, rejects="+"):
+    """Returns the kafka-configs diff for a change that one broker rejects and the other accepts."""
+    accepts = "-" if rejects == "+" else "+"
     return f"""
-        {refuses} exit code 1
-        {refuses} Error while executing config command with args '{arguments} --bootstrap-server 127.0.0.1:PORT'
-        {refuses} java.util.concurrent.ExecutionException: org.apache.kafka.common.errors.{error}
-        {refuses} Caused by: org.apache.kafka.common.errors.{error}
-        {takes} exit code 0
-        {takes} Completed updating config for {kind} {name}."""
+        {rejects} exit code 1
+        {rejects} Error while executing config command with args '{arguments} --bootstrap-server 127.0.0.1:PORT'
+        {rejects} java.util.concurrent.ExecutionException: org.apache.kafka.common.errors.{error}
+        {rejects} Caused by: org.apache.kafka.common.errors.{error}
+        {accepts} exit code 0
+        {accepts} Completed updating config for {kind} {name}."""
 
 
 UNKNOWN_KEY = "--alter --entity-type brokers --entity-name 1 --add-config no.such.key=1"
 KNOWN += exactly(
     f"kafka-configs {UNKNOWN_KEY}",
-    "Kafka keeps names that it does not know for its plug-ins; Corelog has none and refuses what may be misspelt",
+    "Kafka keeps unknown configs for plugins; Corelog has no plugins and rejects them as likely typos",
     altered("broker", 1, UNKNOWN_KEY,
             "InvalidRequestException: Cannot update these configs dynamically: [no.such.key]"))
-for arguments, told in [
+for arguments, message in [
     ("--alter --topic __consumer_offsets --partitions 60", "is internal: its number of partitions is fixed."),
     ("--delete --topic __consumer_offsets", "is internal and cannot be deleted."),
 ]:
     KNOWN += exactly(
         f"kafka-topics {arguments}",
-        "Kafka lets anybody delete or resize the topic of offsets, which loses or misplaces them; Corelog refuses",
+        "Kafka allows deleting or resizing __consumer_offsets, which loses offsets; Corelog rejects it",
         f"""
             - exit code 0
             + exit code 1
-            + Error while executing topic command : Topic '__consumer_offsets' {told}""")
+            + Error while executing topic command : Topic '__consumer_offsets' {message}""")
 KNOWN += exactly(
     "kafka-configs --describe --entity-type broker-loggers --entity-name 1",
     "Corelog does not log through log4j: it has no loggers to list",
@@ -60,7 +60,7 @@ KNOWN += exactly(
         - org.apache.kafka.server.logger.LoggingController=ERROR sensitive=false synonyms={}
         - root=ERROR sensitive=false synonyms={}""")
 
-OFFLOAD = "Kafka begins a group's epochs at 1, for assignments that are computed later (KAFKA-20268); Corelog assigns at once"
+OFFLOAD = "Kafka starts group epochs at 1, for asynchronous assignment (KAFKA-20268); Corelog assigns synchronously"
 KNOWN += [
     ("kafka-consumer-groups --describe --group new --state --verbose", line, OFFLOAD)
     for members in (1, 2)
@@ -73,8 +73,8 @@ KNOWN += [
     for rest in (f"delta 4 {epoch} plain:0,1,2,3 {epoch} plain:0,1,2,3", f"gamma 3 {epoch} orders:0,1,2 {epoch} orders:0,1,2")
 ]
 
-# Configs of a broker that both list, with other values: name, Kafka's, Corelog's, reason.
-OTHERWISE = [
+# Broker configs with different values: name, Kafka's value, Corelog's value, reason.
+DIFFERENT_VALUES = [
     ("fetch.max.bytes", "57671680 ", "16777216 ", LIMITS),
     ("group.consumer.max.size", "2147483647 ", "1000 ", MEMBERS),
     ("group.max.size", "2147483647 ", "1000 ", MEMBERS),
@@ -85,15 +85,15 @@ OTHERWISE = [
     ("listeners", "PLAINTEXT://127.0.0.1:PORT,CONTROLLER://127.0.0.1:PORT2 ", "PLAINTEXT://127.0.0.1:PORT ", ADDRESSES),
     ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT ", "SASL_SSL:SASL_SSL,", ADDRESSES),
 ]
-for name, theirs, ours, reason in OTHERWISE:
+for name, theirs, ours, reason in DIFFERENT_VALUES:
     KNOWN += [(re.escape(BROKER), re.escape(f"{side} {name}={value}") + ".*", reason)
               for side, value in (("-", theirs), ("+", ours))]
 
-# Kafka can open other ports while it runs.
-KNOWN += [(re.escape(TYPES), re.escape(line), "ports are opened at the start")
+# Kafka can add listeners at run time.
+KNOWN += [(re.escape(TYPES), re.escape(line), "listeners are fixed at startup")
           for line in ("- listeners=LIST", "+ listeners=LIST read-only")]
 
-# Configs that only Kafka's broker lists, by the part of Kafka that Corelog has not.
+# Broker configs that only Kafka lists, grouped by reason.
 ABSENT = [
     ("Corelog's coordinators have settings of their own", """
         broker.heartbeat.interval.ms broker.session.timeout.ms controller.listener.names
@@ -168,7 +168,7 @@ ABSENT = [
         group.streams.min.assignment.interval.ms group.streams.min.heartbeat.interval.ms
         group.streams.min.session.timeout.ms group.streams.num.standby.replicas group.streams.session.timeout.ms"""),
     ("classic and KIP-848 groups are always served, there is no switch", "group.coordinator.rebalance.protocols"),
-    ("Corelog's group coordinator assigns at once, and lives on the shards, without threads or buffers of its own", """
+    ("Corelog's group coordinator assigns synchronously and runs on the shards, without threads or buffers of its own", """
         group.consumer.max.assignment.interval.ms group.consumer.min.assignment.interval.ms
         group.coordinator.append.linger.ms group.coordinator.background.threads group.coordinator.threads
         offsets.commit.timeout.ms offsets.load.buffer.size offsets.topic.compression.codec"""),
@@ -186,7 +186,7 @@ for reason, names in ABSENT:
     KNOWN += [(re.escape(command), rf"- {re.escape(name)}=.*", reason)
               for name in names.split() for command in (BROKER, TYPES)]
 
-# A name that Kafka does not know itself: its authorizer reads it. Corelog is told by a key of its own.
+# Kafka's authorizer reads super.users; it is not a broker config. Corelog has its own key for it.
 KNOWN += [(re.escape(command), r"- super\.users=.*", "super users are named outside of Kafka's settings")
           for command in (BROKER, TYPES)]
 
@@ -195,10 +195,10 @@ UNSERVED = [
     ("no delegation tokens yet", """
         CreateDelegationToken(38) RenewDelegationToken(39)
         ExpireDelegationToken(40) DescribeDelegationToken(41)"""),
-    ("what brokers ask each other about share groups is not offered to clients", """
+    ("the inter-broker share group state APIs are not exposed to clients", """
         InitializeShareGroupState(83) ReadShareGroupState(84) WriteShareGroupState(85) DeleteShareGroupState(86)
         ReadShareGroupStateSummary(87)"""),
-    ("descriptions of topologies are not kept", "StreamsGroupTopologyDescriptionUpdate(93)"),
+    ("topology descriptions are not stored", "StreamsGroupTopologyDescriptionUpdate(93)"),
 ]
 for reason, names in UNSERVED:
     for name in map(re.escape, names.split()):
@@ -211,8 +211,8 @@ for name, kafkas, ours in [("ListOffsets(2)", 1, 0), ("OffsetCommit(8)", 2, 1), 
     KNOWN += [("kafka-broker-api-versions", rf"{sign} {re.escape(name)}: {oldest} to \d+ \[usable: \d+\],?",
                "old clients still need these versions") for sign, oldest in (("-", kafkas), (r"\+", ours))]
 
-# Features that only Kafka has, and what its tool says when it is to raise all of them.
-FEATURES = "Corelog agrees on features of its own formats; of Kafka's it has group.version, transaction.version, share.version and streams.version"
+# Features that only Kafka has, and the output of upgrading all features.
+FEATURES = "Corelog versions its own formats; of Kafka's features it has group.version, transaction.version, share.version and streams.version"
 KNOWN += [("kafka-features describe", rf"- Feature: {name} .*", FEATURES)
           for name in (r"eligible\.leader\.replicas\.version", r"kraft\.version", r"metadata\.version")]
 KNOWN += [("kafka-features describe", r"\+ Feature: corelog\.version .*", FEATURES)]
@@ -226,19 +226,19 @@ QUEUE = ("--alter --entity-type groups --entity-name workers --add-config "
          "errors.deadletterqueue.topic.name=__jobs")
 KNOWN += exactly(
     f"kafka-configs {QUEUE}",
-    "Corelog looks at the name of a dead-letter queue when a record is to go there",
+    "Corelog validates the dead-letter topic name only when it writes a record there",
     altered("group", "workers", QUEUE,
             "InvalidConfigurationException: errors.deadletterqueue.topic.name: DLQ topic name must not start with '__'",
-            refuses="-"))
+            rejects="-"))
 KNOWN += [("kafka-share-groups --describe --group workers --state --verbose", rf"{side} workers \S+ \(1\) Empty \d \d 0",
-           "Kafka counts more steps while a member of a share group comes and goes") for side in ("-", r"\+")]
+           "Kafka bumps the epoch more often when a share group member joins and leaves") for side in ("-", r"\+")]
 KNOWN += exactly(
     "kafka-share-groups --delete-offsets --group workers --topic jobs",
-    "what is deleted twice is gone: Corelog does not call that an error",
+    "deleting offsets is idempotent in Corelog",
     """
         - jobs Error: There is no offset information to delete.
         + jobs Successful""")
 KNOWN += [("kafka-consumer-groups --describe --group workers",
            rf"{side} .*GroupIdNotFoundException: Group workers {text}\.",
-           "Corelog has one text for groups that are not there and for those of another type")
+           "Corelog uses the same message for a missing group and a group of another type")
           for side, text in (("-", "is not a consumer group"), (r"\+", "not found"))]

@@ -1,9 +1,10 @@
-"""The script of commands, in order: what is run against both brokers.
+"""The commands that are run against both brokers, in order.
 
-A line is a tool and its arguments, as one would type them; `--bootstrap-server` is added. A line that begins with `~`
-prints in the order of a hash table or of random ids, and is compared without regard to order. `produce`, `begin`, `join`, `settle`
-and `leave` (tests/clients/java/Tools.java) make what the tools look at; `types` is compared too. {work} is a directory, {hour-3} a moment three
-hours before the start, as milliseconds; {date-3} the same moment as the tools take dates.
+Each line is a tool and its arguments; `--bootstrap-server` is added. A leading `~` marks output in
+hash or random order, which is compared ignoring order. `produce`, `begin`, `join`, `settle` and
+`leave` (tests/clients/java/Tools.java) set up state; the output of `types` is compared too. {work}
+is the working directory, {hour-3} is the time three hours before the start in milliseconds, and
+{date-3} is the same time in the tools' date format.
 """
 
 TOOLS = {
@@ -23,10 +24,10 @@ TOOLS = {
     "kafka-transactions": "org.apache.kafka.tools.TransactionsCommand",
 }
 
-# Tools that want to know the broker before they are told what to do.
+# Tools that require --bootstrap-server before the subcommand.
 BROKER_FIRST = {"kafka-features", "kafka-transactions"}
 
-# Files that commands name, below {work}.
+# Input files for the commands, created in {work}.
 FILES = {
     "client.properties": "request.timeout.ms=2000\ndefault.api.timeout.ms=3000\n",
     "topic.properties": "retention.ms=7000000\nsegment.bytes=2097152\n",
@@ -36,7 +37,7 @@ FILES = {
         {"topic": "orders", "partition": 0, "offset": 999}, {"topic": "orders", "partition": 2, "offset": 1}]}""",
     "delete-below.json": '{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": 1}]}',
     "delete-negative.json": '{"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": -5}]}',
-    "delete-unknown.json": '{"version": 1, "partitions": [{"topic": "nobody", "partition": 0, "offset": 1}]}',
+    "delete-unknown.json": '{"version": 1, "partitions": [{"topic": "missing", "partition": 0, "offset": 1}]}',
     "delete-no-partition.json": '{"version": 1, "partitions": [{"topic": "orders", "partition": 9, "offset": 1}]}',
     "delete-plain.json": '{"version": 1, "partitions": [{"topic": "plain", "partition": 0, "offset": 1}]}',
     "delete-internal.json": '{"version": 1, "partitions": [{"topic": "__consumer_offsets", "partition": 0, "offset": 0}]}',
@@ -122,8 +123,8 @@ kafka-topics --list --topic o.*
 kafka-topics --describe --topic orders
 kafka-topics --describe --topic orders --partition-size-limit-per-response 1
 kafka-topics --describe
-kafka-topics --describe --topic nobody
-kafka-topics --describe --if-exists --topic nobody
+kafka-topics --describe --topic missing
+kafka-topics --describe --if-exists --topic missing
 kafka-topics --describe --topics-with-overrides
 kafka-topics --describe --exclude-internal
 kafka-topics --describe --under-replicated-partitions
@@ -133,19 +134,19 @@ kafka-topics --describe --at-min-isr-partitions --topic orders
 kafka-topics --alter --topic plain --partitions 4
 kafka-topics --alter --topic plain --partitions 2
 kafka-topics --alter --topic plain --partitions 4
-kafka-topics --alter --topic nobody --partitions 4
-kafka-topics --alter --if-exists --topic nobody --partitions 4
+kafka-topics --alter --topic missing --partitions 4
+kafka-topics --alter --if-exists --topic missing --partitions 4
 kafka-topics --describe --topic plain
 kafka-topics --delete --topic dots.and
-kafka-topics --delete --topic nobody
-kafka-topics --delete --if-exists --topic nobody
+kafka-topics --delete --topic missing
+kafka-topics --delete --if-exists --topic missing
 kafka-topics --list
 
 kafka-configs --describe --entity-type topics --entity-name orders
 kafka-configs --describe --entity-type topics
 kafka-configs --describe --all --entity-type topics --entity-name orders
 kafka-configs --describe --all --topic plain
-kafka-configs --describe --entity-type topics --entity-name nobody
+kafka-configs --describe --entity-type topics --entity-name missing
 kafka-configs --alter --entity-type topics --entity-name plain --add-config retention.ms=3600000,max.message.bytes=2000000
 kafka-configs --alter --entity-type topics --entity-name plain --add-config cleanup.policy=[delete,compact]
 kafka-configs --describe --topic plain
@@ -163,7 +164,7 @@ kafka-configs --alter --entity-type topics --entity-name plain --add-config min.
 kafka-configs --alter --entity-type topics --entity-name plain --add-config segment.bytes=1
 kafka-configs --alter --entity-type topics --entity-name plain --add-config preallocate=perhaps
 kafka-configs --alter --entity-type topics --entity-name plain --add-config min.compaction.lag.ms=100,max.compaction.lag.ms=10
-kafka-configs --alter --entity-type topics --entity-name nobody --add-config retention.ms=1
+kafka-configs --alter --entity-type topics --entity-name missing --add-config retention.ms=1
 kafka-configs --alter --entity-type topics --entity-name plain --add-config leader.replication.throttled.replicas=x
 kafka-configs --alter --entity-type topics --entity-name plain --add-config remote.storage.enable=true
 kafka-configs --alter --entity-type topics --entity-name plain --add-config min.insync.replicas=0
@@ -216,8 +217,8 @@ kafka-configs --alter --entity-type brokers --entity-name 1 --delete-config log.
 kafka-configs --alter --entity-type brokers --entity-default --delete-config log.retention.ms,message.max.bytes
 kafka-configs --describe --entity-type brokers --entity-default
 ~kafka-configs --describe --entity-type broker-loggers --entity-name 1
-kafka-configs --describe --entity-type groups --entity-name nobody
-kafka-configs --describe --all --entity-type groups --entity-name nobody
+kafka-configs --describe --entity-type groups --entity-name missing
+kafka-configs --describe --all --entity-type groups --entity-name missing
 kafka-configs --alter --entity-type groups --entity-name tuned --add-config consumer.session.timeout.ms=50000
 kafka-configs --describe --entity-type groups --entity-name tuned
 kafka-configs --alter --entity-type groups --entity-name tuned --add-config consumer.session.timeout.ms=1
@@ -252,7 +253,7 @@ kafka-get-offsets --topic orders --time 0
 kafka-get-offsets --topic orders --time soon
 kafka-get-offsets --topic orders --partitions 0,2
 kafka-get-offsets --topic orders --partitions 9
-kafka-get-offsets --topic nobody
+kafka-get-offsets --topic missing
 kafka-get-offsets --topic-partitions orders:x
 kafka-get-offsets --topic-partitions orders:2-1
 kafka-get-offsets --topic-partitions orders:1,plain:0-2,by-.*
@@ -261,7 +262,7 @@ kafka-get-offsets --exclude-internal-topics
 
 kafka-log-dirs --describe
 kafka-log-dirs --describe --topic-list orders,plain
-kafka-log-dirs --describe --topic-list nobody
+kafka-log-dirs --describe --topic-list missing
 kafka-log-dirs --describe --broker-list 1 --topic-list orders
 kafka-log-dirs --describe --broker-list 1,7
 kafka-reassign-partitions --execute --reassignment-json-file {work}/move-any.json
@@ -287,11 +288,11 @@ produce orders 1 {hour-5} {hour-4} {hour-3} {hour-2}
 kafka-consumer-groups --list
 kafka-consumer-groups --list --state
 kafka-consumer-groups --describe --all-groups
-kafka-consumer-groups --describe --group nobody
-kafka-consumer-groups --describe --group nobody --state
-kafka-consumer-groups --describe --group nobody --members
-kafka-consumer-groups --delete --group nobody
-kafka-consumer-groups --delete-offsets --group nobody --topic orders
+kafka-consumer-groups --describe --group missing
+kafka-consumer-groups --describe --group missing --state
+kafka-consumer-groups --describe --group missing --members
+kafka-consumer-groups --delete --group missing
+kafka-consumer-groups --delete-offsets --group missing --topic orders
 ~kafka-consumer-groups --reset-offsets --group reader --topic orders --to-earliest --dry-run
 kafka-consumer-groups --list
 ~kafka-consumer-groups --reset-offsets --group reader --topic orders --to-earliest --execute
@@ -325,7 +326,7 @@ kafka-consumer-groups --describe --group reader --offsets --verbose
 ~kafka-consumer-groups --reset-offsets --group reader --topic orders --to-current --export --dry-run
 ~kafka-consumer-groups --reset-offsets --group reader --from-file {work}/offsets.csv --dry-run
 ~kafka-consumer-groups --reset-offsets --group reader --group second --from-file {work}/offsets-groups.csv --execute
-~kafka-consumer-groups --reset-offsets --group reader --topic nobody --to-earliest --dry-run
+~kafka-consumer-groups --reset-offsets --group reader --topic missing --to-earliest --dry-run
 ~kafka-consumer-groups --reset-offsets --group reader --topic orders:9 --to-earliest --dry-run
 kafka-consumer-groups --reset-offsets --group reader --to-earliest
 ~kafka-consumer-groups --reset-offsets --group reader --topic orders --to-offset -7 --dry-run
@@ -337,7 +338,7 @@ kafka-consumer-groups --reset-offsets --group reader --topic orders --to-datetim
 ~kafka-consumer-groups --list --state
 kafka-consumer-groups --delete-offsets --group reader --topic orders:0
 kafka-consumer-groups --delete-offsets --group reader --topic orders:9
-kafka-consumer-groups --delete-offsets --group reader --topic nobody
+kafka-consumer-groups --delete-offsets --group reader --topic missing
 kafka-consumer-groups --describe --group reader
 kafka-consumer-groups --delete-offsets --group reader --topic orders
 
@@ -391,7 +392,7 @@ kafka-consumer-groups --describe --group new --members
 kafka-consumer-groups --describe --group new --state
 ~kafka-consumer-groups --reset-offsets --group new --topic orders --to-earliest --execute
 kafka-consumer-groups --delete-offsets --group new --topic plain
-kafka-consumer-groups --delete --group old --group nobody
+kafka-consumer-groups --delete --group old --group missing
 ~kafka-consumer-groups --list --type --state
 kafka-consumer-groups --delete --all-groups
 kafka-consumer-groups --list
@@ -424,7 +425,7 @@ kafka-share-groups --describe --group workers --offsets --verbose
 kafka-share-groups --describe --group workers --members
 kafka-share-groups --describe --group workers --state
 kafka-share-groups --describe --group workers --state --verbose
-kafka-share-groups --describe --group nobody
+kafka-share-groups --describe --group missing
 kafka-share-groups --describe --all-groups --state
 kafka-share-groups --reset-offsets --group workers --topic jobs --to-earliest --dry-run
 kafka-share-groups --reset-offsets --group workers --topic jobs --to-earliest --execute
@@ -432,14 +433,14 @@ kafka-share-groups --describe --group workers
 kafka-share-groups --reset-offsets --group workers --topic jobs --to-datetime {date-3} --execute
 kafka-share-groups --describe --group workers
 kafka-share-groups --reset-offsets --group workers --topic jobs --to-latest --execute
-kafka-share-groups --reset-offsets --group workers --topic nobody --to-latest --execute
+kafka-share-groups --reset-offsets --group workers --topic missing --to-latest --execute
 kafka-share-groups --describe --group workers
 kafka-share-groups --delete-offsets --group workers --topic jobs
 kafka-share-groups --delete-offsets --group workers --topic jobs
-kafka-share-groups --delete-offsets --group workers --topic nobody
+kafka-share-groups --delete-offsets --group workers --topic missing
 kafka-share-groups --describe --group workers
 kafka-consumer-groups --describe --group workers
-kafka-share-groups --delete --group workers --group nobody
+kafka-share-groups --delete --group workers --group missing
 kafka-share-groups --list
 kafka-topics --delete --topic jobs
 
@@ -450,7 +451,7 @@ kafka-transactions list
 kafka-transactions list --duration-filter 3600000
 kafka-transactions list --transactional-id-pattern pay.*
 kafka-transactions describe --transactional-id payments
-kafka-transactions describe --transactional-id nobody
+kafka-transactions describe --transactional-id missing
 kafka-transactions describe-producers --topic ledger --partition 0
 kafka-transactions find-hanging --broker-id 1
 kafka-transactions find-hanging --topic ledger --partition 0

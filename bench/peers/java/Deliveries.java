@@ -6,7 +6,7 @@ import java.util.Map;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 
-/** Records arrive at a steady rate, and members of a share group wait for them. Timed from due to delivered. */
+/** Measures share group latency, from scheduled send time to delivery, at a fixed produce rate. */
 public final class Deliveries {
     public static void main(String[] arguments) throws Exception {
         Run.serve(run -> {
@@ -25,7 +25,7 @@ public final class Deliveries {
             while (!run.isOver()) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(200))) {
                     long due = ByteBuffer.wrap(record.value()).getLong();
-                    run.took("e2e", due);
+                    run.recordLatency("e2e", due);
                     run.count("records", 1);
                     run.count("bytes", record.value().length);
                     if (!isReady && Source.isFresh(due)) {

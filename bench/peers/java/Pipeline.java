@@ -14,13 +14,14 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Records arrive in the first topic, are changed, and go on to the second one in transactions that hold the offsets, too. They are
- * timed from the moment when they were due in the first until a reader of committed records has them from the second.
+ * A consume-transform-produce pipeline whose transactions include the consumer offsets. Latency
+ * runs from a record's scheduled send time on the input topic until a read_committed consumer
+ * receives it from the output topic.
  */
 public final class Pipeline {
     public static void main(String[] arguments) throws Exception {
         Run.serve(run -> {
-            // When each transaction's commit was asked for.
+            // The time at which each transaction's commit was requested, by transaction number.
             Map<Long, Long> commits = new ConcurrentHashMap<>();
             return List.of(new Source(run), () -> transform(run, commits), () -> read(run, commits));
         });
@@ -60,14 +61,14 @@ public final class Pipeline {
                             new OffsetAndMetadata(record.offset() + 1));
                     }
                 }
-                long asked = System.nanoTime();
+                long requested = System.nanoTime();
                 if (!offsets.isEmpty()) {
-                    commits.put(number++, asked);
+                    commits.put(number++, requested);
                     producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
                 }
                 producer.commitTransaction();
                 if (!offsets.isEmpty()) {
-                    run.took("commit", asked);
+                    run.recordLatency("commit", requested);
                     run.count("requests", 1);
                 }
                 commitAt = Math.max(commitAt + interval, System.nanoTime());
@@ -82,8 +83,8 @@ public final class Pipeline {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(100))) {
                     ByteBuffer value = ByteBuffer.wrap(record.value());
                     long due = value.getLong();
-                    run.took("e2e", due);
-                    run.took("visible", commits.get(value.getLong()));
+                    run.recordLatency("e2e", due);
+                    run.recordLatency("visible", commits.get(value.getLong()));
                     run.count("records", 1);
                     run.count("bytes", record.value().length);
                     if (!isReady && Source.isFresh(due)) {

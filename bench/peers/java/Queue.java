@@ -18,8 +18,8 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * Members of a share group take what a topic holds, as fast as they are given it. A record is acknowledged by asking for more, or, if
- * the job says "synced", each by itself, and the broker's answer is waited for.
+ * Measures how fast the members of a share group drain a topic. Records are acknowledged implicitly
+ * by the next poll or, if the job sets "synced", one at a time with commitSync.
  */
 public final class Queue {
     public static void main(String[] arguments) throws Exception {
@@ -33,7 +33,7 @@ public final class Queue {
         });
     }
 
-    /** Makes a group that begins where the topic does, with more settings of its own. */
+    /** Configures the share group to start at the earliest offset, and applies {@code more}. */
     static void begin(Run run, Map<String, String> more) throws Exception {
         Map<String, String> settings = new HashMap<>(more);
         settings.put("share.auto.offset.reset", "earliest");
@@ -51,7 +51,7 @@ public final class Queue {
         settings.put("group.id", run.name());
         if (run.is("synced")) {
             settings.put("share.acknowledgement.mode", "explicit");
-            // Else a few members would have all that may be in flight at a time.
+            // Otherwise a few members would acquire all the records that may be in flight.
             settings.put("max.poll.records", 50);
         }
         ByteArrayDeserializer bytes = new ByteArrayDeserializer();
@@ -60,7 +60,7 @@ public final class Queue {
         return consumer;
     }
 
-    /** For comparison: a consumer without a group reads the same, again and again. */
+    /** The baseline: a consumer without a group reads the same records repeatedly. */
     private static void consume(Run run) {
         ByteArrayDeserializer bytes = new ByteArrayDeserializer();
         TopicPartition partition = new TopicPartition(run.topic(0), 0);
@@ -70,7 +70,7 @@ public final class Queue {
             run.ready();
             while (!run.isOver()) {
                 run.count("records", consumer.poll(Duration.ofMillis(200)).count());
-                // Well before the end, where a fetch would wait.
+                // Rewind well before the log end, where a fetch would block.
                 if (consumer.position(partition) > run.number("records") / 2) {
                     consumer.seek(partition, 0);
                 }
@@ -109,12 +109,12 @@ public final class Queue {
             if (run.isOver()) {
                 return;
             }
-            long asked = System.nanoTime();
+            long requested = System.nanoTime();
             consumer.acknowledge(record);
             consumer.commitSync().values().forEach(error -> error.ifPresent(it -> {
                 throw it;
             }));
-            run.took("acknowledged", asked);
+            run.recordLatency("acknowledged", requested);
             run.count("records", 1);
             run.count("bytes", record.value().length);
         }

@@ -15,27 +15,28 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.LongAdder;
 
 /**
- * One run of a load, in a virtual machine that stays warm from run to run.
+ * One run of a workload. Runs share a JVM, so that it stays warm.
  *
- * <p>Each line on standard input is a JSON object that says what to do. The answers are three lines: "begin" when all workers work
- * and what they do counts from now on, a JSON object with what they did when that is over, and "closed" when their clients are gone.
+ * <p>Each line on standard input is a JSON object that describes a run. The response is three
+ * lines: "begin" when the measurement starts, a JSON object with the results when it ends, and
+ * "closed" when all clients are closed.
  */
 final class Run {
-    /** Makes the workers of a run. */
+    /** Creates the workers of a run. */
     interface Load {
         List<Worker> workers(Run run) throws Exception;
     }
 
-    /** Works in a thread of its own until the run is over. */
+    /** Runs on its own thread until the run is over. */
     interface Worker {
         void work() throws Exception;
     }
 
-    /** Members of a group may have to wait for their second heartbeat. */
+    /** Group members may not get an assignment before their second heartbeat. */
     private static final long READY_WITHIN_S = 8;
     private static final long CLOSED_WITHIN_MS = 60_000;
     private static final ObjectMapper JSON = new ObjectMapper();
-    private static final PrintStream ANSWERS = System.out;
+    private static final PrintStream RESPONSES = System.out;
 
     private final JsonNode job;
     private final Map<String, LongAdder> counts = new ConcurrentHashMap<>();
@@ -49,9 +50,9 @@ final class Run {
         this.job = job;
     }
 
-    /** Runs the load for each line on standard input. */
+    /** Runs the workload once for each line on standard input. */
     static void serve(Load load) throws Exception {
-        // Whatever the clients log is no answer.
+        // Keep the clients' log output out of the responses.
         System.setOut(System.err);
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
@@ -78,11 +79,11 @@ final class Run {
         boolean allWork = starting.await(READY_WITHIN_S, TimeUnit.SECONDS);
         nothingLeft.await(number("warm_up_ms"), TimeUnit.MILLISECONDS);
         if (nothingLeft.getCount() == 0) {
-            fail("there was nothing left to do before the run began");
+            fail("the workload ran out of records during warm-up");
         }
         long began = System.nanoTime();
         isCounting = true;
-        say("begin");
+        printLine("begin");
         nothingLeft.await(number("duration_ms"), TimeUnit.MILLISECONDS);
         isCounting = false;
         double seconds = (System.nanoTime() - began) / 1e9;
@@ -94,17 +95,17 @@ final class Run {
         figures.put("idle_workers", allWork ? 0 : starting.getCount());
         Map<String, long[]> nanos = new HashMap<>();
         times.forEach((name, list) -> nanos.put(name, list.all()));
-        say(JSON.writeValueAsString(Map.of("figures", figures, "nanos", nanos)));
+        printLine(JSON.writeValueAsString(Map.of("figures", figures, "nanos", nanos)));
         for (Thread thread : threads) {
             thread.join(CLOSED_WITHIN_MS);
             if (thread.isAlive()) {
-                fail("a client cannot be closed");
+                fail("timed out closing a client");
             }
         }
-        say("closed");
+        printLine("closed");
     }
 
-    /** A number of the job. */
+    /** Returns an integer parameter of the job. */
     int number(String name) {
         return job.path(name).asInt();
     }
@@ -113,29 +114,29 @@ final class Run {
         return job.path(name).asBoolean();
     }
 
-    /** One of the topics, which nobody else uses at the same time. */
+    /** Returns one of the topics reserved for this run. */
     String topic(int index) {
         return job.path("topics").path(index).asText();
     }
 
-    /** A name for a group or a transactional id that nobody has had. */
+    /** Returns a unique name to use as a group id or transactional id. */
     String name() {
         return job.path("name").asText();
     }
 
-    /** What every client is told. */
+    /** Returns the configuration common to all clients. */
     Map<String, Object> client() {
         Map<String, Object> settings = new HashMap<>();
         settings.put("bootstrap.servers", job.path("bootstrap").asText());
         return settings;
     }
 
-    /** Said once by each worker, as soon as it does what it is there for. */
+    /** Each worker calls this once, when it has started processing records. */
     void ready() {
         starting.countDown();
     }
 
-    /** Ends the run before its time. */
+    /** Ends the run early. */
     void nothingLeft() {
         nothingLeft.countDown();
     }
@@ -150,19 +151,21 @@ final class Run {
         }
     }
 
-    /** Notes that something has just ended which began at this time of {@link System#nanoTime}. */
-    void took(String what, long since) {
+    /**
+     * Records the latency of an operation that started at {@code since} ({@link System#nanoTime}).
+     */
+    void recordLatency(String what, long since) {
         if (isCounting) {
             times.computeIfAbsent(what, name -> new Times()).add(System.nanoTime() - since);
         }
     }
 
-    private static void say(String line) {
-        ANSWERS.println(line);
+    private static void printLine(String line) {
+        RESPONSES.println(line);
     }
 
     private static void fail(String why) {
-        say("E " + why.replace('\n', ' '));
+        printLine("E " + why.replace('\n', ' '));
         Runtime.getRuntime().halt(1);
     }
 

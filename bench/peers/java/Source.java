@@ -6,11 +6,12 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Sends records at a steady rate. Each begins with the time at which it was due, by {@link System#nanoTime}: a stall is seen by every
- * record that should have been sent in it.
+ * Produces records at a fixed rate. Each value starts with its scheduled send time ({@link
+ * System#nanoTime}), so a stall counts against every record that was due during it. This avoids
+ * coordinated omission.
  */
 final class Source implements Run.Worker {
-    /** Until records that are younger arrive, there is still a queue from before everybody worked. */
+    /** Records older than this belong to the backlog that built up while the workers started. */
     private static final long FRESH_NS = 300_000_000;
 
     private final Run run;

@@ -4,7 +4,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** A producer that commits one transaction after the other, with so many records in each. */
+/** Commits transactions back to back, each with a fixed number of records. */
 public final class Transactions {
     public static void main(String[] arguments) throws Exception {
         Run.serve(run -> List.of(() -> work(run)));
@@ -26,10 +26,10 @@ public final class Transactions {
                 for (int index = 0; index < records; index++) {
                     producer.send(new ProducerRecord<>(run.topic(0), index % partitions, null, value));
                 }
-                long asked = System.nanoTime();
+                long requested = System.nanoTime();
                 producer.commitTransaction();
-                run.took("commit", asked);
-                run.took("transaction", began);
+                run.recordLatency("commit", requested);
+                run.recordLatency("transaction", began);
                 run.count("requests", 1);
                 run.count("records", records);
                 run.count("bytes", (long) records * value.length);

@@ -1,6 +1,6 @@
 //! Rules about who may do what are added and removed (CreateAcls, DeleteAcls).
 
-use metadata::acl::{ANY, Acl, AclFilter, CLUSTER, ResourceType};
+use metadata::acl::{ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
 use metadata::record::Record;
 use protocol::ErrorCode;
 

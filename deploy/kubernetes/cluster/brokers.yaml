@@ -1,4 +1,4 @@
-# What clients connect to first.
+# The bootstrap service for clients.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +9,7 @@ spec:
   ports:
     - {name: kafka, port: 9092}
 ---
-# Gives each broker a name of its own, by which clients and other brokers find it.
+# Gives each broker a stable DNS name for clients and other brokers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,7 +17,7 @@ metadata:
   labels: {app: corelog, part: broker}
 spec:
   clusterIP: None
-  # A broker becomes ready by copying from the others, which have to find it for that.
+  # A broker becomes ready by replicating from the others, so its name must resolve before then.
   publishNotReadyAddresses: true
   selector: {app: corelog, part: broker}
   ports:
@@ -25,7 +25,7 @@ spec:
     - {name: native, port: 9192}
     - {name: admin, port: 9644}
 ---
-# A broker is ready when all its replicas are in sync, so no second one is taken away before.
+# A broker is ready only when all its replicas are in sync, so the next eviction waits for that.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -44,7 +44,7 @@ spec:
   serviceName: corelog-brokers
   replicas: 3
   ordinals: {start: 1}
-  # After all of them were down, one may need another to be in sync again.
+  # After a full outage, a broker may need another one to be running before it can become ready.
   podManagementPolicy: Parallel
   selector: {matchLabels: {app: corelog, part: broker}}
   template:
@@ -53,14 +53,14 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # It hands its partitions over first, which takes some seconds.
+      # Leadership transfer during controlled shutdown takes a few seconds.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # No two on one node, as long as there are enough nodes.
+      # At most one pod per node, if there are enough nodes.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -79,7 +79,7 @@ spec:
             - --id=$(POD)
             - --coordinators=corelog-coordinator-1.corelog-coordinators:9292,corelog-coordinator-2.corelog-coordinators:9292,corelog-coordinator-3.corelog-coordinators:9292
             - --advertise=$(POD).corelog-brokers.$(NAMESPACE).svc:9092
-            # Empty, which is no rack, before Kubernetes 1.35 and on nodes without a zone.
+            # Empty (no rack) before Kubernetes 1.35 and on nodes without a zone label.
             - --rack=$(ZONE)
           env:
             - name: POD
@@ -92,7 +92,7 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: native, containerPort: 9192}
             - {name: admin, containerPort: 9644}
-          # For as long as it takes: a broker waits for the coordinators, and reads its journal.
+          # Startup has no time limit: a broker waits for the coordinators and replays its journal.
           startupProbe:
             httpGet: {path: /health/live, port: admin}
             periodSeconds: 1
@@ -101,13 +101,13 @@ spec:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 5
             timeoutSeconds: 5
-          # Only whether its threads turn: a network that falls apart restarts nobody.
+          # Checks only that the event loops run, so a network partition causes no restarts.
           livenessProbe:
             httpGet: {path: /health/live, port: admin}
             periodSeconds: 10
             timeoutSeconds: 10
             failureThreshold: 6
-          # Whole CPUs: a thread each.
+          # Use whole CPUs: the broker runs one thread per CPU.
           resources:
             requests: {cpu: "1", memory: 2Gi}
             limits: {cpu: "1", memory: 2Gi}

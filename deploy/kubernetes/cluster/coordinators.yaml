@@ -1,4 +1,4 @@
-# They decide for the cluster as long as two of them run.
+# The Raft quorum that manages cluster metadata. It needs two of the three coordinators.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels: {app: corelog, part: coordinator}
 spec:
   clusterIP: None
-  # They have to find each other before any of them is ready.
+  # The coordinators must resolve each other before any of them is ready.
   publishNotReadyAddresses: true
   selector: {app: corelog, part: coordinator}
   ports:
@@ -29,11 +29,11 @@ metadata:
 spec:
   serviceName: corelog-coordinators
   replicas: 3
-  # Numbers in the quorum begin with 1.
+  # Quorum ids start at 1.
   ordinals: {start: 1}
-  # None of them is of use alone, so none may wait for another.
+  # A single coordinator cannot form a quorum, so start them all at once.
   podManagementPolicy: Parallel
-  # In an update, one that has come back is given time to catch up before the next one goes.
+  # In a rolling update, let a restarted coordinator catch up before the next one stops.
   minReadySeconds: 10
   selector: {matchLabels: {app: corelog, part: coordinator}}
   template:
@@ -48,7 +48,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # No two on one node, as long as there are enough nodes.
+      # At most one pod per node, if there are enough nodes.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -73,7 +73,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           ports:
             - {name: native, containerPort: 9292}
-          # It listens whether it has a quorum or not: a network that falls apart restarts nobody.
+          # The port is open with or without a quorum, so a network partition causes no restarts.
           startupProbe:
             tcpSocket: {port: native}
             periodSeconds: 1

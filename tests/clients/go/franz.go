@@ -37,10 +37,10 @@ func franzCreate(t task) {
 	for _, spec := range t.Topics {
 		names = append(names, spec.Topic)
 	}
-	answers, err := kadm.NewClient(client).CreateTopics(context.Background(), t.Partitions, t.copies(), nil, names...)
+	responses, err := kadm.NewClient(client).CreateTopics(context.Background(), t.Partitions, t.replicationFactor(), nil, names...)
 	exitOn(err)
-	for _, answer := range answers {
-		exitOn(answer.Err)
+	for _, response := range responses {
+		exitOn(response.Err)
 	}
 }
 
@@ -75,7 +75,7 @@ func franzProduce(t task, spec topicSpec) string {
 	for index, r := range rowsOf(t.Records) {
 		record := &kgo.Record{
 			Topic: spec.Topic, Key: []byte(r.Key), Value: []byte(r.Value),
-			Partition: r.Place, Timestamp: time.UnixMilli(r.Time),
+			Partition: r.Partition, Timestamp: time.UnixMilli(r.Time),
 		}
 		for _, h := range headersOf(spec.Topic, index, true) {
 			record.Headers = append(record.Headers, kgo.RecordHeader{Key: h.key, Value: h.value})

@@ -1,4 +1,4 @@
-// What the two Go clients share: the job they are given, the records, and the check of what comes back.
+// Shared by both Go clients: the job description, the test records and result verification.
 package main
 
 import (
@@ -35,15 +35,15 @@ type task struct {
 	Topics     []topicSpec `json:"topics"`
 }
 
-// copies is how many replicas new topics have.
-func (t task) copies() int16 { return max(1, t.Replicas) }
+// replicationFactor returns the replication factor for new topics.
+func (t task) replicationFactor() int16 { return max(1, t.Replicas) }
 
 type row struct {
-	Key     string `json:"k"`
-	Value   string `json:"v"`
-	Time    int64  `json:"t"`
-	Place   int32  `json:"p"`
-	Murmur2 int32  `json:"m"`
+	Key       string `json:"k"`
+	Value     string `json:"v"`
+	Time      int64  `json:"t"`
+	Partition int32  `json:"p"`
+	Murmur2   int32  `json:"m"`
 }
 
 type result struct {
@@ -111,11 +111,11 @@ func newCheck(spec topicSpec, partitions int32) *topicCheck {
 	check.seen = make([]int64, partitions)
 	check.ends = make([]int64, partitions)
 	for index, r := range check.rows {
-		place := r.Place
+		partition := r.Partition
 		if spec.Partitioner == "murmur2" {
-			place = r.Murmur2
+			partition = r.Murmur2
 		}
-		check.expected[place] = append(check.expected[place], index)
+		check.expected[partition] = append(check.expected[partition], index)
 	}
 	return check
 }

@@ -22,18 +22,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A load: writers and readers that go on through every fault, and the history of what they saw.
+// loadSpec describes a workload of producers and consumers that keep running through faults and
+// record a history of what they observe.
 //
-// Commands come on standard input: "stop" ends the writers after what is in flight, "drain" reads every
-// partition with a fresh client and ends the program. "acknowledged N" goes to standard output, and
-// "everywhere" once each partition has acknowledged a record that was sent after the command "mark".
+// Commands arrive on standard input. "stop" stops the producers once in-flight records complete.
+// "drain" reads every partition with a new client and exits. The program prints "acknowledged N"
+// periodically, and "everywhere" once every partition has acknowledged a record sent after "mark".
 type loadSpec struct {
 	Bootstrap string       `json:"bootstrap"`
 	History   string       `json:"history"`
 	Topics    []loadTopic  `json:"topics"`
 	Writers   []loadWriter `json:"writers"`
 	Readers   int          `json:"readers"`
-	// How long a broker may take to answer; 0 is what the client comes with.
+	// The request timeout; 0 selects the client's default.
 	RequestTimeoutMs int `json:"request_timeout_ms"`
 }
 
@@ -42,7 +43,7 @@ type loadTopic struct {
 	Partitions int32  `json:"partitions"`
 	Replicas   int16  `json:"replicas"`
 	InSyncMin  int    `json:"in_sync_min"`
-	// 0 is what the brokers have.
+	// 0 selects the broker's default.
 	SegmentBytes int `json:"segment_bytes"`
 }
 
@@ -59,15 +60,15 @@ type loadWriter struct {
 }
 
 const (
-	damaged      = ^uint64(0)
-	tick         = 5 * time.Millisecond
-	flushLimit   = 60 * time.Second
-	drainLimit   = 30 * time.Second
-	backoff      = 50 * time.Millisecond
-	bufferedMost = 2000
+	damaged     = ^uint64(0)
+	tick        = 5 * time.Millisecond
+	flushLimit  = 60 * time.Second
+	drainLimit  = 30 * time.Second
+	backoff     = 50 * time.Millisecond
+	maxBuffered = 2000
 )
 
-// The lines of the history; see tests/harness/history.rs.
+// The line formats of the history; see tests/harness/history.rs.
 type writerLine struct {
 	F          string `json:"f"`
 	W          string `json:"w"`
@@ -115,7 +116,7 @@ func (h *history) flush() {
 	exitOn(h.out.Flush())
 }
 
-// frontier tells when every partition has taken a record again.
+// frontier detects when every partition has acknowledged a new record.
 type frontier struct {
 	mutex   sync.Mutex
 	all     []string
@@ -123,36 +124,36 @@ type frontier struct {
 	missing map[string]bool
 }
 
-// begin counts only what is sent from now on.
+// begin resets the frontier, so that only records sent from now on count.
 func (f *frontier) begin() {
 	f.mutex.Lock()
 	defer f.mutex.Unlock()
 	f.since, f.missing = now(), map[string]bool{}
-	for _, place := range f.all {
-		f.missing[place] = true
+	for _, partition := range f.all {
+		f.missing[partition] = true
 	}
 }
 
-func (f *frontier) acknowledged(place string, sent uint64) {
+func (f *frontier) acknowledged(partition string, sent uint64) {
 	f.mutex.Lock()
 	defer f.mutex.Unlock()
-	if sent < f.since || !f.missing[place] {
+	if sent < f.since || !f.missing[partition] {
 		return
 	}
-	delete(f.missing, place)
+	delete(f.missing, partition)
 	if len(f.missing) == 0 {
 		fmt.Println("everywhere")
 	}
 }
 
-// now is the machine's monotonic clock, which every process reads alike.
+// now returns CLOCK_MONOTONIC in nanoseconds, which is comparable across processes.
 func now() uint64 {
 	var t unix.Timespec
 	exitOn(unix.ClockGettime(unix.CLOCK_MONOTONIC, &t))
 	return uint64(t.Nano())
 }
 
-// valueOf makes a record's bytes from its number: the number, a checksum, and bytes that follow from it.
+// valueOf builds a record value: the number, a checksum, and a payload derived from the number.
 func valueOf(number uint64, size int) []byte {
 	length := 12 + int(mix(number)%uint64(size+1))
 	value := make([]byte, length)
@@ -186,7 +187,7 @@ func mix(x uint64) uint64 {
 	return x ^ (x >> 31)
 }
 
-func place(topic string, partition int32) string {
+func partitionName(topic string, partition int32) string {
 	return fmt.Sprintf("%s/%d", topic, partition)
 }
 
@@ -206,14 +207,14 @@ func runLoad(path string) {
 	var acknowledged atomic.Int64
 	var writers, readers sync.WaitGroup
 	ours := slices.DeleteFunc(slices.Clone(spec.Writers), func(w loadWriter) bool { return w.Client != "franz-go" })
-	front := &frontier{all: places(spec, ours)}
+	front := &frontier{all: writtenPartitions(spec, ours)}
 	for _, writer := range ours {
 		writers.Add(1)
 		go func() {
 			defer writers.Done()
-			loadWrite(stop, spec, writer, log, func(place string, sent uint64) {
+			loadWrite(stop, spec, writer, log, func(partition string, sent uint64) {
 				acknowledged.Add(1)
-				front.acknowledged(place, sent)
+				front.acknowledged(partition, sent)
 			})
 		}()
 	}
@@ -253,15 +254,15 @@ func runLoad(path string) {
 	log.flush()
 }
 
-// places are the partitions that writers write to.
-func places(spec loadSpec, writers []loadWriter) []string {
+// writtenPartitions returns the partitions that the given writers produce to.
+func writtenPartitions(spec loadSpec, writers []loadWriter) []string {
 	var all []string
 	for _, topic := range spec.Topics {
 		if !slices.ContainsFunc(writers, func(w loadWriter) bool { return slices.Contains(w.Topics, topic.Name) }) {
 			continue
 		}
 		for partition := range topic.Partitions {
-			all = append(all, place(topic.Name, partition))
+			all = append(all, partitionName(topic.Name, partition))
 		}
 	}
 	return all
@@ -269,7 +270,7 @@ func places(spec loadSpec, writers []loadWriter) []string {
 
 func loadOptions(spec loadSpec, more ...kgo.Opt) []kgo.Opt {
 	if spec.RequestTimeoutMs > 0 {
-		// A produce request waits for the sum of both.
+		// The timeout of a produce request is the sum of these two.
 		half := time.Duration(spec.RequestTimeoutMs) * time.Millisecond / 2
 		more = append(more, kgo.RequestTimeoutOverhead(half), kgo.ProduceRequestTimeout(half))
 	}
@@ -282,7 +283,7 @@ func loadOptions(spec loadSpec, more ...kgo.Opt) []kgo.Opt {
 	}, more...)
 }
 
-// loadCreate makes the topics that are not there yet.
+// loadCreate creates the topics that do not exist yet.
 func loadCreate(spec loadSpec) {
 	client, err := kgo.NewClient(loadOptions(spec)...)
 	exitOn(err)
@@ -295,10 +296,10 @@ func loadCreate(spec loadSpec) {
 			bytes := strconv.Itoa(topic.SegmentBytes)
 			configs["segment.bytes"] = &bytes
 		}
-		answer, err := kadm.NewClient(client).CreateTopic(wait, topic.Partitions, topic.Replicas, configs, topic.Name)
+		response, err := kadm.NewClient(client).CreateTopic(wait, topic.Partitions, topic.Replicas, configs, topic.Name)
 		cancel()
 		if err == nil {
-			err = answer.Err
+			err = response.Err
 		}
 		if !errors.Is(err, kerr.TopicAlreadyExists) {
 			exitOn(err)
@@ -307,14 +308,14 @@ func loadCreate(spec loadSpec) {
 }
 
 func loadWrite(
-	stop context.Context, spec loadSpec, writer loadWriter, log *history, acknowledged func(place string, sent uint64),
+	stop context.Context, spec loadSpec, writer loadWriter, log *history, acknowledged func(partition string, sent uint64),
 ) {
 	log.write(writerLine{"writer", writer.Name, writer.Idempotent})
 	options := loadOptions(spec,
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerBatchCompression(franzCodec(writer.Codec)),
 		kgo.ProducerLinger(time.Millisecond),
-		kgo.MaxBufferedRecords(bufferedMost),
+		kgo.MaxBufferedRecords(maxBuffered),
 		kgo.UnknownTopicRetries(-1),
 	)
 	if !writer.Idempotent {
@@ -336,8 +337,8 @@ func loadWrite(
 	defer ticks.Stop()
 	sequence := uint64(0)
 	for stop.Err() == nil {
-		// A full buffer would make sending wait, and a stop with it.
-		for range min(each, bufferedMost-int(client.BufferedProduceRecords())) {
+		// Do not overfill the buffer: Produce would block and delay a stop command.
+		for range min(each, maxBuffered-int(client.BufferedProduceRecords())) {
 			number := writer.ID<<40 | sequence
 			topic := writer.Topics[sequence%uint64(len(writer.Topics))]
 			partition := int32(sequence / uint64(len(writer.Topics)) % uint64(partitions[topic]))
@@ -348,15 +349,15 @@ func loadWrite(
 	}
 	wait, cancel := context.WithTimeout(context.Background(), flushLimit)
 	defer cancel()
-	_ = client.Flush(wait) // What is not acknowledged then is reported as unknown by its promise.
+	_ = client.Flush(wait) // Callbacks report unacknowledged records as unknown.
 }
 
 func loadSend(
-	client *kgo.Client, writer loadWriter, log *history, acknowledged func(place string, sent uint64),
+	client *kgo.Client, writer loadWriter, log *history, acknowledged func(partition string, sent uint64),
 	number uint64, topic string, partition int32,
 ) {
 	record := &kgo.Record{Topic: topic, Partition: partition, Key: []byte(writer.Name), Value: valueOf(number, writer.Size)}
-	line := sendLine{F: "send", W: writer.Name, P: place(topic, partition), V: number, T0: now()}
+	line := sendLine{F: "send", W: writer.Name, P: partitionName(topic, partition), V: number, T0: now()}
 	client.Produce(context.Background(), record, func(record *kgo.Record, err error) {
 		line.T1 = now()
 		switch {
@@ -397,7 +398,7 @@ func loadRead(quit context.Context, spec loadSpec, name string, log *history) {
 				fmt.Fprintf(os.Stderr, "%s %s/%d: %v\n", name, part.Topic, part.Partition, part.Err)
 			}
 			if len(part.Records) > 0 {
-				log.write(readLine{"poll", name, place(part.Topic, part.Partition), began, ended, numbers(part.Records)})
+				log.write(readLine{"poll", name, partitionName(part.Topic, part.Partition), began, ended, numbers(part.Records)})
 			}
 		})
 	}
@@ -411,7 +412,8 @@ func numbers(records []*kgo.Record) [][2]uint64 {
 	return out
 }
 
-// loadEnds asks where the partitions end until all leaders know it: a new one may first have to hear it from the others.
+// loadEnds returns the end offsets. It retries because a new leader may first have to learn the
+// high watermark from its followers.
 func loadEnds(client *kgo.Client, topics []string) kadm.ListedOffsets {
 	wait, cancel := context.WithTimeout(context.Background(), drainLimit)
 	defer cancel()
@@ -430,7 +432,7 @@ func loadEnds(client *kgo.Client, topics []string) kadm.ListedOffsets {
 	}
 }
 
-// loadDrain reads every partition from its start to its end with a client that saw none of the faults.
+// loadDrain reads every partition in full with a new client, which the faults did not affect.
 func loadDrain(spec loadSpec, log *history) {
 	client, err := kgo.NewClient(loadOptions(spec,
 		kgo.ConsumePartitions(loadStarts(spec)), kgo.FetchMaxWait(50*time.Millisecond))...)
@@ -444,7 +446,7 @@ func loadDrain(spec loadSpec, log *history) {
 	missing := map[string]int64{}
 	read := map[string][][2]uint64{}
 	ends.Each(func(end kadm.ListedOffset) {
-		name := place(end.Topic, end.Partition)
+		name := partitionName(end.Topic, end.Partition)
 		read[name] = [][2]uint64{}
 		if end.Offset > 0 {
 			missing[name] = end.Offset
@@ -459,7 +461,7 @@ func loadDrain(spec loadSpec, log *history) {
 			break
 		}
 		fetches.EachPartition(func(part kgo.FetchTopicPartition) {
-			name := place(part.Topic, part.Partition)
+			name := partitionName(part.Topic, part.Partition)
 			read[name] = append(read[name], numbers(part.Records)...)
 			if n := len(part.Records); n > 0 && part.Records[n-1].Offset+1 >= missing[name] {
 				delete(missing, name)

@@ -1,5 +1,5 @@
-// The Go clients log in. For each line on standard input, a JSON object that says where and as whom, one record is sent; the
-// answer is "ok", or "E reason".
+// Authentication tests for the Go clients. Each line on standard input is a JSON object with an
+// address and credentials. The client produces one record and prints "ok" or "E reason".
 package main
 
 import (
@@ -25,9 +25,9 @@ import (
 	xdg "github.com/xdg-go/scram"
 )
 
-const loginPatience = 12 * time.Second
+const authTimeout = 12 * time.Second
 
-type loginTask struct {
+type authTask struct {
 	Bootstrap   string `json:"bootstrap"`
 	Protocol    string `json:"protocol"`
 	CA          string `json:"ca"`
@@ -41,20 +41,20 @@ type loginTask struct {
 	Value       string `json:"value"`
 }
 
-func runLogins(client string) {
+func runAuthentication(client string) {
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
-		var t loginTask
+		var t authTask
 		exitOn(json.Unmarshal(lines.Bytes(), &t))
 		err := errors.New("no such client")
 		switch client {
 		case "franz-go":
-			err = franzLogin(t)
+			err = franzAuthenticate(t)
 		case "sarama":
-			err = saramaLogin(t, sarama.SASLHandshakeV1)
+			err = saramaAuthenticate(t, sarama.SASLHandshakeV1)
 		case "sarama-sasl-v0":
-			err = saramaLogin(t, sarama.SASLHandshakeV0)
+			err = saramaAuthenticate(t, sarama.SASLHandshakeV0)
 		}
 		if err == nil {
 			fmt.Println("ok")
@@ -64,7 +64,7 @@ func runLogins(client string) {
 	}
 }
 
-func (t loginTask) tls() *tls.Config {
+func (t authTask) tls() *tls.Config {
 	if t.CA == "" {
 		return nil
 	}
@@ -80,8 +80,8 @@ func (t loginTask) tls() *tls.Config {
 	return config
 }
 
-func franzLogin(t loginTask) error {
-	options := []kgo.Opt{kgo.SeedBrokers(t.Bootstrap), kgo.RecordDeliveryTimeout(loginPatience)}
+func franzAuthenticate(t authTask) error {
+	options := []kgo.Opt{kgo.SeedBrokers(t.Bootstrap), kgo.RecordDeliveryTimeout(authTimeout)}
 	if config := t.tls(); config != nil {
 		options = append(options, kgo.DialTLSConfig(config))
 	}
@@ -104,7 +104,7 @@ func franzLogin(t loginTask) error {
 		return err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), loginPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), authTimeout)
 	defer cancel()
 	if err := client.Ping(ctx); err != nil {
 		return err
@@ -112,7 +112,7 @@ func franzLogin(t loginTask) error {
 	return client.ProduceSync(ctx, &kgo.Record{Topic: t.Topic, Value: []byte(t.Value)}).FirstErr()
 }
 
-// scramClient is what sarama leaves to its users.
+// scramClient implements sarama.SCRAMClient, for which sarama has no implementation.
 type scramClient struct {
 	hash         xdg.HashGeneratorFcn
 	conversation *xdg.ClientConversation
@@ -135,7 +135,7 @@ func (b bearer) Token() (*sarama.AccessToken, error) {
 	return &sarama.AccessToken{Token: string(b)}, nil
 }
 
-func saramaLogin(t loginTask, handshake int16) error {
+func saramaAuthenticate(t authTask, handshake int16) error {
 	config := saramaConfig()
 	config.Net.SASL.Version = handshake
 	config.ApiVersionsRequest = config.ApiVersionsRequest && handshake > sarama.SASLHandshakeV0

@@ -1,6 +1,6 @@
-// Command clients runs one Go Kafka client on one job: produce, consume, keep up a load and write its history,
-// be a member of a group, send what it is told to, log in, read from the nearest replica, copy a topic in transactions,
-// or keep up transactions and write their history.
+// Command clients runs one Go Kafka client in one test role: producer, consumer, fault-test
+// workload, consumer or share group member, scripted producer, authentication check, rack-aware
+// consumer, transactional copy, or transactional workload.
 //
 //	clients franz-go JOB RESULT
 //	clients sarama JOB RESULT
@@ -42,7 +42,7 @@ func main() {
 	case "sender":
 		runSender(os.Args[2], os.Args[3])
 	case "logins":
-		runLogins(os.Args[2])
+		runAuthentication(os.Args[2])
 	case "reader":
 		runReader(os.Args[2], os.Args[3], os.Args[4])
 	case "transfer":

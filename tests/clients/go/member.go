@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A member of a consumer group. It says on standard output what happens, a line each: "A" after an assignment,
-// "R partition offset key" for a record, "C" after a commit, "E reason" for an error that it goes on after. It leaves
-// the group when standard input ends.
+// member is a consumer group member. It prints one line per event: "A" after an assignment, "R
+// partition offset key" for a record, "C" after a commit and "E reason" for a non-fatal error. It
+// leaves the group when standard input is closed.
 type member struct {
 	out  *bufio.Writer
 	lock sync.Mutex
@@ -35,7 +35,7 @@ func runMember(client, bootstrap, group, topic string) {
 	}
 }
 
-func (m *member) say(format string, values ...any) {
+func (m *member) printLine(format string, values ...any) {
 	m.lock.Lock()
 	defer m.lock.Unlock()
 	fmt.Fprintf(m.out, format+"\n", values...)
@@ -52,7 +52,7 @@ func (m *member) franz(ctx context.Context, bootstrap, group, topic string) {
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { m.say("A") }),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { m.printLine("A") }),
 	)
 	exitOn(err)
 	for ctx.Err() == nil {
@@ -61,14 +61,14 @@ func (m *member) franz(ctx context.Context, bootstrap, group, topic string) {
 		done()
 		count := 0
 		fetches.EachRecord(func(r *kgo.Record) {
-			m.say("R %d %d %s", r.Partition, r.Offset, r.Key)
+			m.printLine("R %d %d %s", r.Partition, r.Offset, r.Key)
 			count++
 		})
 		if count > 0 {
 			if err := client.CommitUncommittedOffsets(context.Background()); err != nil {
-				m.say("E %v", err)
+				m.printLine("E %v", err)
 			} else {
-				m.say("C")
+				m.printLine("C")
 			}
 		}
 		client.AllowRebalance()
@@ -87,36 +87,36 @@ func (m *member) sarama(ctx context.Context, bootstrap, group, topic string) {
 	exitOn(err)
 	go func() {
 		for err := range consumer.Errors() {
-			m.say("E %v", err)
+			m.printLine("E %v", err)
 		}
 	}()
 	for ctx.Err() == nil {
 		if err := consumer.Consume(ctx, []string{topic}, m); err != nil && ctx.Err() == nil {
-			m.say("E %v", err)
+			m.printLine("E %v", err)
 			time.Sleep(100 * time.Millisecond)
 		}
 	}
 	exitOn(consumer.Close())
 }
 
-// Setup begins a generation.
+// Setup is called at the start of a generation.
 func (m *member) Setup(sarama.ConsumerGroupSession) error {
-	m.say("A")
+	m.printLine("A")
 	return nil
 }
 
-// Cleanup ends it.
+// Cleanup is called at the end of a generation.
 func (m *member) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
-// ConsumeClaim reads one partition for as long as the generation lasts.
+// ConsumeClaim consumes one partition until the generation ends.
 func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for message := range claim.Messages() {
-		m.say("R %d %d %s", message.Partition, message.Offset, message.Key)
+		m.printLine("R %d %d %s", message.Partition, message.Offset, message.Key)
 		session.MarkMessage(message, "")
-		// What is there already is read before it is committed.
+		// Commit only once the buffered messages have been processed.
 		if len(claim.Messages()) == 0 {
 			session.Commit()
-			m.say("C")
+			m.printLine("C")
 		}
 	}
 	return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// runReader reads the first partition of a topic from its beginning, at the replica in a rack if there is one, and says
-// the offset of each record on standard output, a line each, until it is killed.
+// runReader consumes partition 0 from the beginning, preferring the replica in the given rack, and
+// prints each record's offset until it is killed.
 func runReader(bootstrap, topic, rack string) {
 	config := saramaConfig()
 	config.RackID = rack

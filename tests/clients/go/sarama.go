@@ -33,7 +33,7 @@ func saramaCreate(t task) {
 	exitOn(err)
 	defer admin.Close()
 	for _, spec := range t.Topics {
-		detail := &sarama.TopicDetail{NumPartitions: t.Partitions, ReplicationFactor: t.copies()}
+		detail := &sarama.TopicDetail{NumPartitions: t.Partitions, ReplicationFactor: t.replicationFactor()}
 		exitOn(admin.CreateTopic(spec.Topic, detail, false))
 	}
 }
@@ -58,7 +58,7 @@ func saramaProduce(t task, spec topicSpec) string {
 	go func() {
 		for index, r := range rows {
 			message := &sarama.ProducerMessage{
-				Topic: spec.Topic, Partition: r.Place, Timestamp: time.UnixMilli(r.Time),
+				Topic: spec.Topic, Partition: r.Partition, Timestamp: time.UnixMilli(r.Time),
 				Key: sarama.StringEncoder(r.Key), Value: sarama.StringEncoder(r.Value),
 			}
 			for _, h := range headersOf(spec.Topic, index, true) {

@@ -12,10 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const senderPatience = 60 * time.Second
+const senderTimeout = 60 * time.Second
 
-// A producer that stays open. For each line "TOPIC FIRST COUNT" on standard input it sends the numbers from FIRST on to
-// partition 0, and says "ok", or "E reason", when all of them are acknowledged or given up.
+// runSender runs a long-lived producer. For each line "TOPIC FIRST COUNT" on standard input, it
+// produces COUNT numbers starting at FIRST to partition 0, waits for the results, and prints "ok"
+// or "E reason".
 func runSender(client, bootstrap string) {
 	send := saramaSender
 	if client == "franz-go" {
@@ -40,7 +41,8 @@ func runSender(client, bootstrap string) {
 	}
 }
 
-// It is idempotent unless it is told otherwise. Whoever reads the records here cannot unpack its snappy.
+// franz-go is idempotent by default. Compression is off because the test that reads these records
+// cannot decompress its default, snappy.
 func franzSender(bootstrap string) func(string, []string) error {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(bootstrap),
@@ -49,7 +51,7 @@ func franzSender(bootstrap string) func(string, []string) error {
 	)
 	exitOn(err)
 	return func(topic string, values []string) error {
-		ctx, cancel := context.WithTimeout(context.Background(), senderPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), senderTimeout)
 		defer cancel()
 		records := make([]*kgo.Record, len(values))
 		for index, value := range values {
@@ -61,7 +63,7 @@ func franzSender(bootstrap string) func(string, []string) error {
 
 func saramaSender(bootstrap string) func(string, []string) error {
 	config := sarama.NewConfig()
-	// What idempotence asks for.
+	// Idempotence requires these settings.
 	config.Producer.Idempotent = true
 	config.Producer.RequiredAcks = sarama.WaitForAll
 	config.Net.MaxOpenRequests = 1

@@ -12,12 +12,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// A member of a share group with franz-go. It says the same as tests/clients/java/ShareMember.java, and does the same with its
-// records.
+// runShare runs a franz-go share group member. Its output and acknowledgements are the same as
+// those of tests/clients/java/ShareMember.java.
 func runShare(bootstrap, group, topic string) {
 	out := bufio.NewWriter(os.Stdout)
 	var lock sync.Mutex
-	say := func(format string, values ...any) {
+	printLine := func(format string, values ...any) {
 		lock.Lock()
 		defer lock.Unlock()
 		fmt.Fprintf(out, format+"\n", values...)
@@ -28,8 +28,8 @@ func runShare(bootstrap, group, topic string) {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		cancel()
 	}()
-	// Partitions whose acknowledgements were refused since they were last looked at.
-	refused := map[int32]bool{}
+	// Partitions with a failed acknowledgement since the last check.
+	failed := map[int32]bool{}
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(bootstrap),
 		kgo.ShareGroup(group),
@@ -38,9 +38,9 @@ func runShare(bootstrap, group, topic string) {
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 			for _, one := range results {
 				if one.Err != nil {
-					say("E %d %v", one.Partition, one.Err)
+					printLine("E %d %v", one.Partition, one.Err)
 					lock.Lock()
-					refused[one.Partition] = true
+					failed[one.Partition] = true
 					lock.Unlock()
 				}
 			}
@@ -52,13 +52,13 @@ func runShare(bootstrap, group, topic string) {
 		fetches := client.PollFetches(poll)
 		done()
 		now := time.Now().UnixMicro()
-		type verdict struct {
+		type acknowledgement struct {
 			partition int32
 			line      string
 		}
-		var said []verdict
+		var acknowledgements []acknowledgement
 		fetches.EachRecord(func(r *kgo.Record) {
-			say("R %d %d %d %d %s", r.Partition, r.Offset, r.DeliveryCount(), now, r.Key)
+			printLine("R %d %d %d %d %s", r.Partition, r.Offset, r.DeliveryCount(), now, r.Key)
 			status, word := kgo.AckAccept, "K"
 			if r.Offset%100 == 99 {
 				status, word = kgo.AckReject, "X"
@@ -67,25 +67,25 @@ func runShare(bootstrap, group, topic string) {
 			}
 			sent := time.Now().UnixMicro()
 			r.Ack(status)
-			said = append(said, verdict{r.Partition, fmt.Sprintf("%s %d %d %d", word, r.Partition, r.Offset, sent)})
+			acknowledgements = append(acknowledgements, acknowledgement{r.Partition, fmt.Sprintf("%s %d %d %d", word, r.Partition, r.Offset, sent)})
 		})
-		if len(said) == 0 {
+		if len(acknowledgements) == 0 {
 			continue
 		}
 		flush, flushed := context.WithTimeout(context.Background(), 10*time.Second)
 		err := client.FlushAcks(flush)
 		flushed()
 		if err != nil {
-			say("E %v", err)
+			printLine("E %v", err)
 			continue
 		}
 		lock.Lock()
-		gone := refused
-		refused = map[int32]bool{}
+		failedPartitions := failed
+		failed = map[int32]bool{}
 		lock.Unlock()
-		for _, one := range said {
-			if !gone[one.partition] {
-				say("%s", one.line)
+		for _, one := range acknowledgements {
+			if !failedPartitions[one.partition] {
+				printLine("%s", one.line)
 			}
 		}
 	}

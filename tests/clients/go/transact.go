@@ -20,8 +20,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Transactions that go on through every fault, and the history of them on standard output; see
-// tests/harness/history/transactions.rs. NUMBER is the first value. Writing, copying and reading end with standard input.
+// A transactional workload that keeps running through faults and prints its history; see
+// tests/harness/history/transactions.rs. NUMBER is the first record value. The write, copy and read
+// roles exit when standard input is closed.
 //
 //	clients transact franz-go write BOOTSTRAP NAME NUMBER TOPIC PARTITIONS
 //	clients transact franz-go copy BOOTSTRAP NAME NUMBER FROM TO GROUP
@@ -30,39 +31,39 @@ import (
 
 const (
 	transactRecords = 8
-	// Most faults should meet a transaction that is open.
+	// Pause inside transactions, so that most faults hit an open one.
 	transactPause = 20 * time.Millisecond
-	// One in so many is aborted.
+	// On average, one in this many transactions is aborted.
 	transactAborts = 4
-	// After so many transactions at most a member leaves its group and joins it again.
+	// A member leaves and rejoins its group after at most this many transactions.
 	transactStay = 200
-	// Transactions of clients that were fenced end by themselves after their timeout.
+	// The broker aborts the transactions of fenced clients after this timeout.
 	transactTimeout = 10 * time.Second
 	transactSettle  = 40 * time.Second
 )
 
-type placeLine struct {
+type positionLine struct {
 	P      string `json:"p"`
 	Offset int64  `json:"offset"`
 }
 
 type sentLine struct {
-	P      string     `json:"p"`
-	V      uint64     `json:"v"`
-	Offset *int64     `json:"offset,omitempty"`
-	From   *placeLine `json:"from,omitempty"`
+	P      string        `json:"p"`
+	V      uint64        `json:"v"`
+	Offset *int64        `json:"offset,omitempty"`
+	From   *positionLine `json:"from,omitempty"`
 }
 
 type transactionLine struct {
-	F       string      `json:"f"`
-	W       string      `json:"w"`
-	Group   string      `json:"group,omitempty"`
-	Began   uint64      `json:"began"`
-	Asked   uint64      `json:"asked"`
-	Ended   uint64      `json:"ended"`
-	Outcome string      `json:"outcome"`
-	Error   string      `json:"error,omitempty"`
-	R       []*sentLine `json:"r"`
+	F            string      `json:"f"`
+	W            string      `json:"w"`
+	Group        string      `json:"group,omitempty"`
+	Began        uint64      `json:"began"`
+	EndRequested uint64      `json:"asked"`
+	Ended        uint64      `json:"ended"`
+	Outcome      string      `json:"outcome"`
+	Error        string      `json:"error,omitempty"`
+	R            []*sentLine `json:"r"`
 }
 
 type pollLine struct {
@@ -89,14 +90,14 @@ type groupLine struct {
 	Offset int64  `json:"offset"`
 }
 
-var tellMutex sync.Mutex
+var historyMutex sync.Mutex
 
-// tell writes one line of the history.
-func tell(line any) {
+// printHistory prints one line of the history.
+func printHistory(line any) {
 	text, err := json.Marshal(line)
 	exitOn(err)
-	tellMutex.Lock()
-	defer tellMutex.Unlock()
+	historyMutex.Lock()
+	defer historyMutex.Unlock()
 	_, err = os.Stdout.Write(append(text, '\n'))
 	exitOn(err)
 }
@@ -109,7 +110,7 @@ func runTransact(arguments []string) {
 	}
 	stop, cancel := context.WithCancel(context.Background())
 	go func() {
-		_, _ = io.Copy(io.Discard, bufio.NewReader(os.Stdin)) // However it ends, nobody wants more.
+		_, _ = io.Copy(io.Discard, bufio.NewReader(os.Stdin)) // Treat an error like EOF.
 		cancel()
 	}()
 	if role == "read" {
@@ -155,15 +156,15 @@ func (w *transactWriter) options(more ...kgo.Opt) []kgo.Opt {
 	}, more...)...)
 }
 
-// record notes what is sent, and where it is acknowledged.
-func (w *transactWriter) record(line *transactionLine, topic string, partition int32, from *placeLine) (*kgo.Record, *sentLine) {
-	sent := &sentLine{P: place(topic, partition), V: w.next, From: from}
+// record creates the next record and adds it to the transaction's history line.
+func (w *transactWriter) record(line *transactionLine, topic string, partition int32, from *positionLine) (*kgo.Record, *sentLine) {
+	sent := &sentLine{P: partitionName(topic, partition), V: w.next, From: from}
 	w.next++
 	line.R = append(line.R, sent)
 	return &kgo.Record{Topic: topic, Partition: partition, Value: valueOf(sent.V, 200)}, sent
 }
 
-// acknowledged notes the offset of a record; the errors of others are for the promise behind it.
+// acknowledged returns a callback that stores the record's offset on success and then calls `then`.
 func acknowledged(sent *sentLine, then func(*kgo.Record, error)) func(*kgo.Record, error) {
 	return func(record *kgo.Record, err error) {
 		if err == nil {
@@ -178,13 +179,13 @@ func (w *transactWriter) begin() *transactionLine {
 	return &transactionLine{F: "transaction", W: w.name, Began: now()}
 }
 
-// tell ends a transaction. Only a commit that was asked for can have an unknown outcome.
-func (w *transactWriter) tell(line *transactionLine, committed, asked bool, err error) {
+// report prints a transaction's outcome, which can be unknown only if a commit was requested.
+func (w *transactWriter) report(line *transactionLine, committed, commitRequested bool, err error) {
 	line.Ended = now()
 	switch {
 	case err == nil && committed:
 		line.Outcome = "committed"
-	case err == nil || !asked:
+	case err == nil || !commitRequested:
 		line.Outcome = "aborted"
 	default:
 		line.Outcome = "unknown"
@@ -193,10 +194,10 @@ func (w *transactWriter) tell(line *transactionLine, committed, asked bool, err 
 		line.Error = err.Error()
 		fmt.Fprintln(os.Stderr, w.name, line.Outcome, err)
 	}
-	tell(line)
+	printHistory(line)
 }
 
-// write writes transactions over all partitions until its client cannot go on.
+// write runs transactions across all partitions until the client fails.
 func (w *transactWriter) write(stop context.Context, topic string, partitions int32) {
 	ctx := context.Background()
 	client, err := kgo.NewClient(w.options()...)
@@ -218,16 +219,17 @@ func (w *transactWriter) write(stop context.Context, topic string, partitions in
 		}
 		err := client.Flush(ctx)
 		commit := err == nil && failed.Err() == nil && rand.IntN(transactAborts) != 0
-		line.Asked = now()
+		line.EndRequested = now()
 		committed, err := transactEnd(ctx, client, commit)
-		w.tell(line, committed, commit, err)
+		w.report(line, committed, commit, err)
 		if err != nil {
 			return
 		}
 	}
 }
 
-// transactEnd ends a transaction as the client's documentation says; whether it was committed.
+// transactEnd ends a transaction with the retries that franz-go documents, and returns whether it
+// was committed.
 func transactEnd(ctx context.Context, client *kgo.Client, commit bool) (bool, error) {
 	for {
 		err := client.EndTransaction(ctx, kgo.TransactionEndTry(commit))
@@ -244,7 +246,7 @@ func transactEnd(ctx context.Context, client *kgo.Client, commit bool) (bool, er
 	}
 }
 
-// copy copies a topic as a member of a group until its client cannot go on, or has done enough.
+// copy replicationFactor a topic as a group member until the client fails or it is time to rejoin.
 func (w *transactWriter) copy(stop context.Context, from, to, group string) {
 	ctx := context.Background()
 	session, err := kgo.NewGroupTransactSession(w.options(
@@ -273,15 +275,15 @@ func (w *transactWriter) copy(stop context.Context, from, to, group string) {
 		line.Group = group
 		failed := kgo.AbortingFirstErrPromise(session.Client())
 		fetches.EachRecord(func(r *kgo.Record) {
-			record, sent := w.record(line, to, r.Partition, &placeLine{place(from, r.Partition), r.Offset})
+			record, sent := w.record(line, to, r.Partition, &positionLine{partitionName(from, r.Partition), r.Offset})
 			session.Produce(ctx, record, acknowledged(sent, failed.Promise()))
 		})
 		time.Sleep(rand.N(transactPause))
 		err := session.Client().Flush(ctx)
 		commit := err == nil && failed.Err() == nil && rand.IntN(transactAborts) != 0
-		line.Asked = now()
+		line.EndRequested = now()
 		committed, err := session.End(ctx, kgo.TransactionEndTry(commit))
-		w.tell(line, committed, commit, err)
+		w.report(line, committed, commit, err)
 		if err != nil {
 			return
 		}
@@ -305,13 +307,13 @@ func transactRead(stop context.Context, spec loadSpec, name string, committed bo
 		ended := now()
 		fetches.EachPartition(func(part kgo.FetchTopicPartition) {
 			if len(part.Records) > 0 {
-				tell(pollLine{"poll", name, committed, place(part.Topic, part.Partition), ended, numbers(part.Records)})
+				printHistory(pollLine{"poll", name, committed, partitionName(part.Topic, part.Partition), ended, numbers(part.Records)})
 			}
 		})
 	}
 }
 
-// transactDrain reads everything once more in both ways, and where the groups go on.
+// transactDrain rereads the topics at both isolation levels and prints the committed group offsets.
 func transactDrain(spec loadSpec, groups, topics []string) {
 	client, err := kgo.NewClient(loadOptions(spec)...)
 	exitOn(err)
@@ -325,13 +327,14 @@ func transactDrain(spec loadSpec, groups, topics []string) {
 		exitOn(offsets.Error())
 		offsets.Each(func(at kadm.OffsetResponse) {
 			if at.At >= 0 {
-				tell(groupLine{"group", group, place(at.Topic, at.Partition), at.At})
+				printHistory(groupLine{"group", group, partitionName(at.Topic, at.Partition), at.At})
 			}
 		})
 	}
 }
 
-// transactEnds asks where the partitions end, and where their committed records do, until no transaction is open.
+// transactEnds returns the high watermarks and last stable offsets, waiting up to transactSettle
+// for open transactions to end.
 func transactEnds(client *kgo.Client, topics []string) (all, committed kadm.ListedOffsets) {
 	wait, cancel := context.WithTimeout(context.Background(), transactSettle)
 	defer cancel()
@@ -362,13 +365,13 @@ func transactDrainTo(spec loadSpec, ends kadm.ListedOffsets, committed bool) {
 			starts[end.Topic] = map[int32]kgo.Offset{}
 		}
 		starts[end.Topic][end.Partition] = kgo.NewOffset().At(0)
-		name := place(end.Topic, end.Partition)
+		name := partitionName(end.Topic, end.Partition)
 		read[name] = [][2]uint64{}
 		if end.Offset > 0 {
 			missing[name] = end.Offset
 		}
 	})
-	// Markers come, too: a partition may end with them.
+	// Keep control records, because the last offset of a partition may be a transaction marker.
 	client, err := kgo.NewClient(loadOptions(spec, kgo.ConsumePartitions(starts), kgo.FetchMaxWait(50*time.Millisecond),
 		kgo.KeepControlRecords(), isolation(committed))...)
 	exitOn(err)
@@ -381,7 +384,7 @@ func transactDrainTo(spec loadSpec, ends kadm.ListedOffsets, committed bool) {
 			exitOn(fmt.Errorf("the drain makes no progress: %v %v", missing, fetches.Errors()))
 		}
 		fetches.EachPartition(func(part kgo.FetchTopicPartition) {
-			name := place(part.Topic, part.Partition)
+			name := partitionName(part.Topic, part.Partition)
 			if n := len(part.Records); n > 0 && part.Records[n-1].Offset+1 >= missing[name] {
 				delete(missing, name)
 			}
@@ -390,7 +393,7 @@ func transactDrainTo(spec loadSpec, ends kadm.ListedOffsets, committed bool) {
 		})
 	}
 	ends.Each(func(end kadm.ListedOffset) {
-		name := place(end.Topic, end.Partition)
-		tell(drainLine{"drain", committed, name, end.Offset, read[name]})
+		name := partitionName(end.Topic, end.Partition)
+		printHistory(drainLine{"drain", committed, name, end.Offset, read[name]})
 	})
 }

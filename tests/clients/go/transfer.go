@@ -10,11 +10,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const transferPatience = 20 * time.Second
+const transferTimeout = 20 * time.Second
 
-// Copies a topic in transactions with franz-go, and reads what was committed. copy says "C count" after a commit and "A" after
-// every other transaction, which it aborts; it ends when there is nothing left to copy, and with an error after any that it
-// gets: whoever runs it starts it again. read says "partition value".
+// runTransfer replicationFactor a topic in transactions with franz-go, or reads the committed records.
+//
+// copy aborts every second transaction, and prints "C count" after a commit and "A" after an abort.
+// It exits when everything is copied, or on the first error; the test then restarts it. read prints
+// "partition value" for each record.
 func runTransfer(arguments []string) {
 	if arguments[0] == "copy" {
 		copyTopic(arguments[1], arguments[2], arguments[3], arguments[4])
@@ -57,10 +59,10 @@ func copyTopic(bootstrap, id, from, to string) {
 			record := &kgo.Record{Topic: to, Partition: r.Partition, Value: r.Value}
 			session.Produce(ctx, record, failed.Promise())
 		})
-		wish := kgo.TransactionEndTry(failed.Err() == nil && round%2 != 0)
+		commit := kgo.TransactionEndTry(failed.Err() == nil && round%2 != 0)
 		round++
-		end, done := context.WithTimeout(ctx, transferPatience)
-		committed, err := session.End(end, wish)
+		end, done := context.WithTimeout(ctx, transferTimeout)
+		committed, err := session.End(end, commit)
 		done()
 		exitOn(err)
 		if committed {
@@ -71,7 +73,7 @@ func copyTopic(bootstrap, id, from, to string) {
 	}
 }
 
-// Whether the group has read all there is.
+// isCopied returns whether the group has committed the end offset of every partition.
 func isCopied(ctx context.Context, admin *kadm.Client, group, topic string) bool {
 	committed, err := admin.FetchOffsets(ctx, group)
 	if err != nil {
@@ -104,7 +106,7 @@ func readCommitted(bootstrap, topic string) {
 			left[end.Partition] = end.Offset
 		}
 	})
-	// Markers come, too: they tell when all was read.
+	// Keep control records, because the last offset of a partition may be a transaction marker.
 	reader, err := kgo.NewClient(
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: starts}),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),

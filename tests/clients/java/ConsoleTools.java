@@ -13,19 +13,19 @@ import org.apache.kafka.tools.TopicCommand;
 import org.apache.kafka.tools.consumer.ConsoleConsumer;
 
 /**
- * Kafka's command-line tools, run through their own {@code main} one after the other in one virtual
- * machine, so that hundreds of runs do not start hundreds of machines.
+ * Runs Kafka's command-line tools by calling their {@code main} methods in a single JVM, which
+ * avoids starting hundreds of JVMs.
  */
 public final class ConsoleTools {
-    /** Thrown instead of ending the virtual machine. */
+    /** Thrown instead of exiting the JVM. */
     private static final class Exited extends RuntimeException {
         private static final long serialVersionUID = 1L;
     }
 
-    /** The code of a tool's first exit: some tools catch what is thrown out of it, and exit again. */
+    /** The first exit code of a tool. Some tools catch {@link Exited} and exit again. */
     private static Integer exitCode;
 
-    /** What the tools want done when the virtual machine ends: the producer flushes there. */
+    /** The tools' shutdown hooks. The console producer flushes in its hook. */
     private static final List<Runnable> HOOKS = new ArrayList<>();
 
     private interface Tool {
@@ -72,7 +72,7 @@ public final class ConsoleTools {
             System.setOut(captured);
             tool.main(arguments);
         } catch (Exited exited) {
-            // Its code is noted.
+            // The exit procedure has stored the code.
         } finally {
             System.setIn(in);
             System.setOut(out);
@@ -93,7 +93,9 @@ public final class ConsoleTools {
         }
     }
 
-    /** Creates the job's topics with kafka-topics, and puts one more topic through its whole life. */
+    /**
+     * Creates the job's topics with kafka-topics, then creates, alters and deletes one more topic.
+     */
     private static void topics(Job job) throws Exception {
         String count = Integer.toString(job.partitions);
         for (Job.Topic topic : job.topics) {

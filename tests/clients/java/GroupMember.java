@@ -12,10 +12,11 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 /**
- * A member of a consumer group: GroupMember PROTOCOL BOOTSTRAP GROUP TOPIC, the protocol being classic or consumer.
+ * A consumer group member. Usage: GroupMember classic|consumer BOOTSTRAP GROUP TOPIC.
  *
- * <p>It says on standard output what happens, a line each: "A" after an assignment, "R partition offset key" for a
- * record, "C" after a commit, "E reason" for an error that it goes on after. It leaves when standard input ends.
+ * <p>Prints one line per event: "A" after an assignment, "R partition offset key" for a record, "C"
+ * after a commit and "E reason" for a non-fatal error. Leaves the group when standard input is
+ * closed.
  */
 public final class GroupMember {
     public static void main(String[] arguments) throws Exception {
@@ -36,7 +37,7 @@ public final class GroupMember {
             try {
                 while (System.in.read() >= 0) { }
             } catch (java.io.IOException closed) {
-                // The same as its end.
+                // Treat an error like EOF.
             }
             ended.set(true);
         });
@@ -47,27 +48,27 @@ public final class GroupMember {
                 @Override public void onPartitionsRevoked(Collection<TopicPartition> gone) { }
 
                 @Override public void onPartitionsAssigned(Collection<TopicPartition> come) {
-                    say("A");
+                    printLine("A");
                 }
             });
             while (!ended.get()) {
                 try {
                     ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(200));
                     for (ConsumerRecord<String, String> record : records) {
-                        say("R " + record.partition() + " " + record.offset() + " " + record.key());
+                        printLine("R " + record.partition() + " " + record.offset() + " " + record.key());
                     }
                     if (!records.isEmpty()) {
                         consumer.commitSync();
-                        say("C");
+                        printLine("C");
                     }
                 } catch (KafkaException error) {
-                    say("E " + error);
+                    printLine("E " + error);
                 }
             }
         }
     }
 
-    private static void say(String line) {
+    private static void printLine(String line) {
         System.out.println(line);
     }
 }

@@ -15,7 +15,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** The Java client library: idempotent producer, consumer by assignment. */
+/** Tests the Java client: an idempotent producer, and a consumer with manual assignment. */
 public final class JavaClient {
     public static void main(String[] arguments) throws Exception {
         Job job = new Job(arguments[0]);
@@ -57,7 +57,7 @@ public final class JavaClient {
             for (int index = 0; index < rows.size(); index++) {
                 Job.Row row = rows.get(index);
                 ProducerRecord<byte[], byte[]> record =
-                    new ProducerRecord<>(topic.name(), row.place(), row.time(), row.key(), row.value());
+                    new ProducerRecord<>(topic.name(), row.partition(), row.time(), row.key(), row.value());
                 for (Job.Header header : Job.headers(topic.name(), index, true)) {
                     record.headers().add(header.name(), header.value());
                 }
@@ -85,17 +85,17 @@ public final class JavaClient {
         settings.put("value.deserializer", ByteArrayDeserializer.class.getName());
         Map<String, Job.Check> checks = job.checks();
         try (KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(settings)) {
-            List<TopicPartition> places = new ArrayList<>();
+            List<TopicPartition> topicPartitions = new ArrayList<>();
             for (Job.Topic topic : job.topics) {
                 for (int partition = 0; partition < job.partitions; partition++) {
-                    places.add(new TopicPartition(topic.name(), partition));
+                    topicPartitions.add(new TopicPartition(topic.name(), partition));
                 }
             }
-            consumer.assign(places);
-            for (Map.Entry<TopicPartition, Long> end : consumer.endOffsets(places).entrySet()) {
+            consumer.assign(topicPartitions);
+            for (Map.Entry<TopicPartition, Long> end : consumer.endOffsets(topicPartitions).entrySet()) {
                 checks.get(end.getKey().topic()).ends[end.getKey().partition()] = end.getValue();
             }
-            places.forEach(place -> consumer.seek(place, 0));
+            topicPartitions.forEach(topicPartition -> consumer.seek(topicPartition, 0));
             long deadline = System.currentTimeMillis() + Job.PROGRESS_TIMEOUT_MS;
             while (!checks.values().stream().allMatch(Job.Check::complete)
                 && System.currentTimeMillis() < deadline) {

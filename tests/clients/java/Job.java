@@ -15,12 +15,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 
-/** What the two Java programs share: the job, the records, and the check of what comes back. */
+/** Shared by JavaClient and ConsoleTools: the job, the test records and result verification. */
 final class Job {
     static final long PROGRESS_TIMEOUT_MS = 30_000;
     static final ObjectMapper JSON = new ObjectMapper();
 
-    record Row(byte[] key, byte[] value, long time, int place, int murmur2) {}
+    record Row(byte[] key, byte[] value, long time, int partition, int murmur2) {}
 
     record Header(String name, byte[] value) {}
 
@@ -106,7 +106,7 @@ final class Job {
         return checks;
     }
 
-    /** Compares what a consumer reads with what was sent: keys, values, headers, times, order, count. */
+    /** Verifies the keys, values, headers, timestamps, order and count of consumed records. */
     static final class Check {
         final Topic topic;
         final List<Row> rows;
@@ -126,7 +126,7 @@ final class Job {
             }
             for (int index = 0; index < rows.size(); index++) {
                 Row row = rows.get(index);
-                expected.get(topic.murmur2() ? row.murmur2() : row.place()).add(index);
+                expected.get(topic.murmur2() ? row.murmur2() : row.partition()).add(index);
             }
         }
 
@@ -155,7 +155,7 @@ final class Job {
             } else if (topic.givenTime() && time != want.time()) {
                 error = where + ": timestamp " + time + ", expected " + want.time();
             } else if (!topic.givenTime() && (time < topic.from() || time > topic.until())) {
-                error = where + ": timestamp " + time + " outside the sending";
+                error = where + ": timestamp " + time + " is outside the produce window";
             }
         }
 

@@ -11,7 +11,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import javax.security.auth.callback.Callback;
-import javax.security.auth.login.AppConfigurationEntry;
+import javax.security.auth.login.AppConfigurationEntry; // terminology: allow
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.security.auth.AuthenticateCallbackHandler;
@@ -20,13 +20,13 @@ import org.apache.kafka.common.security.oauthbearer.OAuthBearerTokenCallback;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * The Java client logs in. For each line on standard input, a JSON object that says where and as whom, one record is sent; the
- * answer is "ok", or "E reason".
+ * Authentication tests for the Java client. Each line on standard input is a JSON object with an
+ * address and credentials. The client produces one record and prints "ok" or "E reason".
  */
 public final class Logins {
-    private static final int PATIENCE_MS = 12_000;
+    private static final int TIMEOUT_MS = 12_000;
 
-    /** Shows the token that the task has. */
+    /** Supplies the task's OAUTHBEARER token. */
     public static final class Bearer implements AuthenticateCallbackHandler {
         static volatile String token;
 
@@ -36,8 +36,8 @@ public final class Logins {
         @Override
         public void handle(Callback[] callbacks) {
             for (Callback callback : callbacks) {
-                if (callback instanceof OAuthBearerTokenCallback asked) {
-                    asked.token(new Token(token, System.currentTimeMillis() + 600_000));
+                if (callback instanceof OAuthBearerTokenCallback tokenCallback) {
+                    tokenCallback.token(new Token(token, System.currentTimeMillis() + 600_000));
                 }
             }
         }
@@ -54,7 +54,7 @@ public final class Logins {
 
         @Override
         public String principalName() {
-            return "whoever the token names";
+            return "unused";
         }
 
         @Override
@@ -70,7 +70,7 @@ public final class Logins {
             try (KafkaProducer<String, String> producer =
                     new KafkaProducer<>(settings(task), new StringSerializer(), new StringSerializer())) {
                 producer.send(new ProducerRecord<>(text(task, "topic"), text(task, "value")))
-                    .get(PATIENCE_MS, TimeUnit.MILLISECONDS);
+                    .get(TIMEOUT_MS, TimeUnit.MILLISECONDS);
                 System.out.println("ok");
             } catch (Exception error) {
                 System.out.println("E " + error.toString().replace('\n', ' '));
@@ -82,7 +82,7 @@ public final class Logins {
         Map<String, Object> settings = new HashMap<>();
         settings.put("bootstrap.servers", text(task, "bootstrap"));
         settings.put("security.protocol", text(task, "protocol"));
-        settings.put("max.block.ms", PATIENCE_MS);
+        settings.put("max.block.ms", TIMEOUT_MS);
         if (task.hasNonNull("ca")) {
             settings.put("ssl.truststore.type", "PEM");
             settings.put("ssl.truststore.location", text(task, "ca"));

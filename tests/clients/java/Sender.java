@@ -11,13 +11,13 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * A producer that stays open, with the client's own settings: Sender BOOTSTRAP.
+ * A long-lived producer with the default configuration. Usage: Sender BOOTSTRAP.
  *
- * <p>For each line "TOPIC FIRST COUNT" on standard input it sends the numbers from FIRST on to partition 0, and says
- * "ok", or "E reason", when all of them are acknowledged or given up.
+ * <p>For each line "TOPIC FIRST COUNT" on standard input, it produces COUNT numbers starting at
+ * FIRST to partition 0, waits for the results, and prints "ok" or "E reason".
  */
 public final class Sender {
-    private static final long PATIENCE_SECONDS = 60;
+    private static final long TIMEOUT_SECONDS = 60;
 
     public static void main(String[] arguments) throws Exception {
         Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0]);
@@ -34,7 +34,7 @@ public final class Sender {
                         sent.add(producer.send(new ProducerRecord<>(words[0], 0, null, Long.toString(number))));
                     }
                     for (Future<?> record : sent) {
-                        record.get(PATIENCE_SECONDS, TimeUnit.SECONDS);
+                        record.get(TIMEOUT_SECONDS, TimeUnit.SECONDS);
                     }
                     System.out.println("ok");
                 } catch (Exception error) {

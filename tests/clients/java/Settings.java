@@ -8,8 +8,8 @@ import org.apache.kafka.common.config.ConfigDef.ConfigKey;
 import org.apache.kafka.common.config.ConfigDef.Type;
 
 /**
- * Prints every setting of the Kafka on the class path: metadata/tests/kafka-4.4-settings.tsv. The classes are Kafka's own
- * and no interface of it, so they are found by name.
+ * Prints all configuration definitions of the Kafka on the class path, to generate
+ * metadata/tests/kafka-4.4-settings.tsv. It uses reflection because the classes are not public API.
  */
 public class Settings {
     private static Set<?> fixed(Class<?> kind, String name) throws ReflectiveOperationException {
@@ -37,7 +37,7 @@ public class Settings {
     public static void main(String[] arguments) throws ReflectiveOperationException {
         System.out.println("where\tname\ttype\tdefault\tallowed\tchange");
         Map<String, ConfigKey> broker = new TreeMap<>(definition("server.config.AbstractKafkaConfig", "CONFIG_DEF").configKeys());
-        // Settings that no file can hold.
+        // These settings are dynamic only and cannot appear in server.properties.
         Method quotas = Class.forName("org.apache.kafka.server.config.QuotaConfig").getMethod("brokerQuotaConfigs");
         broker.putAll(((ConfigDef) quotas.invoke(null)).configKeys());
         Class<?> dynamic = Class.forName("org.apache.kafka.server.config.DynamicBrokerConfig");

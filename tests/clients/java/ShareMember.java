@@ -16,13 +16,19 @@ import org.apache.kafka.common.TopicIdPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 /**
- * A member of a share group: ShareMember BOOTSTRAP GROUP TOPIC.
+ * A share group member. Usage: ShareMember BOOTSTRAP GROUP TOPIC.
  *
- * <p>It says on standard output what happens, a line each: "R partition offset count time key" for a record that it got, with
- * the microseconds since 1970 at which its poll ended, and once the
- * broker has confirmed what became of that, "K partition offset time" if it was accepted at that time, "L ..." if it was given back, "X ..." if it
- * was rejected; "E reason" for an error that it goes on after. Of records whose offsets end with 7 the first delivery is given
- * back, those that end with 99 are rejected. It leaves when standard input ends.
+ * <p>It rejects records whose offset ends in 99, releases the first delivery of those whose offset
+ * ends in 7, and accepts the rest. It leaves the group when standard input is closed.
+ *
+ * <p>It prints one line per event, with times in microseconds since the Unix epoch:
+ *
+ *  <ul>
+ *    <li>"R partition offset deliveryCount time key": a poll returned this record at that time.
+ *    <li>"K partition offset time": the broker confirmed an accept that was sent at that time.
+ *    <li>"L ..." and "X ...": the same for a release and a reject.
+ *    <li>"E reason": a non-fatal error.
+ *  </ul>
  */
 public final class ShareMember {
     public static void main(String[] arguments) throws Exception {
@@ -38,7 +44,7 @@ public final class ShareMember {
             try {
                 while (System.in.read() >= 0) { }
             } catch (java.io.IOException closed) {
-                // The same as its end.
+                // Treat an error like EOF.
             }
             ended.set(true);
         });
@@ -50,7 +56,7 @@ public final class ShareMember {
                 try {
                     work(consumer);
                 } catch (KafkaException | IllegalStateException error) {
-                    say("E " + error);
+                    printLine("E " + error);
                 }
             }
         }
@@ -59,21 +65,21 @@ public final class ShareMember {
     private static void work(KafkaShareConsumer<String, String> consumer) {
         ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(200));
         long now = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
-        List<String> said = new ArrayList<>();
+        List<String> acknowledgements = new ArrayList<>();
         List<Integer> partitions = new ArrayList<>();
         for (ConsumerRecord<String, String> record : records) {
             int count = record.deliveryCount().orElse((short) 0);
-            String place = record.partition() + " " + record.offset();
-            say("R " + place + " " + count + " " + now + " " + record.key());
+            String topicPartition = record.partition() + " " + record.offset();
+            printLine("R " + topicPartition + " " + count + " " + now + " " + record.key());
             if (record.offset() % 100 == 99) {
                 consumer.acknowledge(record, AcknowledgeType.REJECT);
-                said.add("X " + place);
+                acknowledgements.add("X " + topicPartition);
             } else if (record.offset() % 10 == 7 && count == 1) {
                 consumer.acknowledge(record, AcknowledgeType.RELEASE);
-                said.add("L " + place);
+                acknowledgements.add("L " + topicPartition);
             } else {
                 consumer.acknowledge(record, AcknowledgeType.ACCEPT);
-                said.add("K " + place);
+                acknowledgements.add("K " + topicPartition);
             }
             partitions.add(record.partition());
         }
@@ -82,18 +88,18 @@ public final class ShareMember {
         }
         long sent = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
         Map<TopicIdPartition, Optional<KafkaException>> outcomes = consumer.commitSync();
-        for (int at = 0; at < said.size(); at++) {
+        for (int at = 0; at < acknowledgements.size(); at++) {
             int partition = partitions.get(at);
             boolean confirmed = outcomes.entrySet().stream()
                     .anyMatch(one -> one.getKey().partition() == partition && one.getValue().isEmpty());
             if (confirmed) {
-                say(said.get(at) + " " + sent);
+                printLine(acknowledgements.get(at) + " " + sent);
             }
         }
-        outcomes.forEach((place, error) -> error.ifPresent(it -> say("E " + place + " " + it)));
+        outcomes.forEach((topicPartition, error) -> error.ifPresent(it -> printLine("E " + topicPartition + " " + it)));
     }
 
-    private static void say(String line) {
+    private static void printLine(String line) {
         System.out.println(line);
     }
 }

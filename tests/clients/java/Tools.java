@@ -29,27 +29,34 @@ import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
- * Kafka's command-line tools in one virtual machine, one command after the other: Tools BOOTSTRAP.
+ * Runs Kafka's command-line tools one after another in a single JVM. Usage: Tools BOOTSTRAP.
  *
- * <p>A command is a line of standard input, its words between tabs; its answer is a line with the exit code and the
- * number of bytes that were printed on both streams, and then these bytes. {@code run CLASS ARGUMENT...} runs a tool.
- * {@code produce TOPIC PARTITION TIMESTAMP...}, {@code join PROTOCOL GROUP CLIENT TOPIC commit|watch [INSTANCE]} and {@code leave
- * GROUP} make what the tools then look at; {@code settle GROUP} waits until it is stable. {@code types KIND NAME} prints
- * what kafka-configs leaves out: the type of each config, and whether it can be changed. {@code begin ID TOPIC TIMESTAMP} leaves
- * a transaction with one record open.
+ * <p>Each line on standard input is a command with tab-separated words. The response is a line with
+ * the exit code and the output length in bytes, followed by the output (stdout and stderr
+ * combined).
+ *
+ *  <ul>
+ *    <li>{@code run CLASS ARGUMENT...} runs a tool.
+ *    <li>{@code produce TOPIC PARTITION TIMESTAMP...} produces one record per timestamp.
+ *    <li>{@code join PROTOCOL GROUP CLIENT TOPIC commit|watch [INSTANCE]} starts a group member.
+ *    <li>{@code leave GROUP} stops the group's members.
+ *    <li>{@code settle GROUP} waits until the group is stable.
+ *    <li>{@code types KIND NAME} prints each config's type and whether it is read-only.
+ *    <li>{@code begin ID TOPIC TIMESTAMP} leaves a transaction with one record open.
+ *  </ul>
  */
 public final class Tools {
-    private static final long PATIENCE_SECONDS = 60;
+    private static final long TIMEOUT_SECONDS = 60;
 
-    /** Thrown instead of ending the virtual machine. */
+    /** Thrown instead of exiting the JVM. */
     private static final class Exited extends RuntimeException {
         private static final long serialVersionUID = 1L;
     }
 
-    /** The code of a tool's first exit: some tools catch what is thrown out of it, and exit again. */
+    /** The first exit code of a tool. Some tools catch {@link Exited} and exit again. */
     private static Integer exitCode;
 
-    /** The members of a group that run now. */
+    /** The running members, by group id. */
     private static final Map<String, List<Member>> MEMBERS = new LinkedHashMap<>();
 
     public static void main(String[] arguments) throws Exception {
@@ -59,7 +66,7 @@ public final class Tools {
             }
             throw new Exited();
         });
-        PrintStream answers = System.out;
+        PrintStream responses = System.out;
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
             ByteArrayOutputStream bytes = new ByteArrayOutputStream();
@@ -71,16 +78,16 @@ public final class Tools {
             try {
                 command(arguments[0], line.split("\t", -1));
             } catch (Exited exited) {
-                // Its code is noted.
+                // The exit procedure has stored the code.
             } catch (Throwable thrown) {
-                // What a tool does not catch ends it with 1.
+                // An uncaught exception would make the JVM exit with 1.
                 thrown.printStackTrace(captured);
                 code = 1;
             }
             captured.flush();
-            answers.println((exitCode == null ? code : exitCode) + " " + bytes.size());
-            bytes.writeTo(answers);
-            answers.flush();
+            responses.println((exitCode == null ? code : exitCode) + " " + bytes.size());
+            bytes.writeTo(responses);
+            responses.flush();
         }
         Runtime.getRuntime().halt(0);
     }
@@ -92,7 +99,7 @@ public final class Tools {
             case "join" -> {
                 Member member = new Member(bootstrap, words);
                 MEMBERS.computeIfAbsent(words[2], group -> new ArrayList<>()).add(member);
-                member.ready.get(PATIENCE_SECONDS, TimeUnit.SECONDS);
+                member.ready.get(TIMEOUT_SECONDS, TimeUnit.SECONDS);
             }
             case "leave" -> {
                 for (Member member : MEMBERS.remove(words[1])) {
@@ -117,7 +124,7 @@ public final class Tools {
 
     private static void settle(String bootstrap, String group) throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
-            long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(PATIENCE_SECONDS);
+            long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(TIMEOUT_SECONDS);
             while (admin.describeConsumerGroups(List.of(group)).all().get().get(group).groupState()
                 != GroupState.STABLE) {
                 if (System.nanoTime() > deadline) {
@@ -140,7 +147,7 @@ public final class Tools {
         }
     }
 
-    /** The producer is not closed: that would abort. */
+    /** Leaves the producer open, because closing it would abort the transaction. */
     private static void begin(String bootstrap, String[] words) throws Exception {
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", words[1]);
         KafkaProducer<String, String> producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
@@ -149,7 +156,7 @@ public final class Tools {
         producer.send(new ProducerRecord<>(words[2], 0, Long.valueOf(words[3]), null, "open")).get();
     }
 
-    /** Every record is a batch of its own, so that both brokers hold the same bytes. */
+    /** Sends each record in its own batch, so that both brokers store identical bytes. */
     private static void produce(String bootstrap, String[] words) throws Exception {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", bootstrap);
@@ -164,7 +171,7 @@ public final class Tools {
         }
     }
 
-    /** Reads what there is, commits that once if it is to, and stays in its group. */
+    /** Consumes to the log end, optionally commits once, and then stays in the group. */
     private static final class Member {
         final CompletableFuture<Void> ready = new CompletableFuture<>();
         final Thread thread;

@@ -17,11 +17,12 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * Copies a topic in transactions, and reads what was committed: Transfer copy BOOTSTRAP ID FROM TO, or Transfer read
- * BOOTSTRAP TOPIC.
+ * Copies a topic in transactions, or reads the committed records. Usage: Transfer copy BOOTSTRAP ID
+ * FROM TO, or Transfer read BOOTSTRAP TOPIC.
  *
- * <p>copy says "C count" after a commit and "A" after every other transaction, which it aborts; it ends when there is nothing
- * left to copy, and with an error after any that it gets: whoever runs it starts it again. read says "partition value".
+ * <p>copy aborts every second transaction, and prints "C count" after a commit and "A" after an
+ * abort. It exits when everything is copied, or on the first error; the test then restarts it. read
+ * prints "partition value" for each record.
  */
 public final class Transfer {
     public static void main(String[] arguments) {
@@ -33,7 +34,7 @@ public final class Transfer {
             }
         } catch (Exception error) {
             System.out.println("E " + error);
-            // Without a last word to the broker, as a program that falls.
+            // Exit without closing the clients, to simulate a crash.
             Runtime.getRuntime().halt(1);
         }
     }
@@ -50,7 +51,7 @@ public final class Transfer {
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
         settings.put("max.poll.records", "10");
-        // After an abort it goes back, and waits for the fetch that is under way.
+        // The seek after an abort has to wait for the in-flight fetch.
         settings.put("fetch.max.wait.ms", "20");
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }
@@ -74,7 +75,7 @@ public final class Transfer {
             for (int round = 1;; ) {
                 ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(200));
                 if (records.isEmpty()) {
-                    // A member that was killed may still hold some of them.
+                    // A killed member may still own some partitions.
                     if (consumer.assignment().size() == consumer.partitionsFor(from).size() && isAtEnd(consumer)) {
                         return;
                     }

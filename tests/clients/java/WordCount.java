@@ -13,8 +13,9 @@ import org.apache.kafka.streams.kstream.Produced;
 /**
  * Counts words with Kafka Streams, exactly once: WordCount BOOTSTRAP ID FROM TO DIRECTORY PROTOCOL.
  *
- * <p>Each value of FROM is a word, and each makes one record "word count" in TO; after a hundred it says "C 100", though they may
- * not be committed yet. It runs until it is killed. PROTOCOL is the group protocol: classic, or streams (KIP-1071).
+ * <p>Each value in FROM is a word and produces one "word count" record in TO. Prints "C 100" after
+ * every 100 words, which may not be committed yet, and runs until it is killed. PROTOCOL is the
+ * group protocol: classic or streams (KIP-1071).
  */
 public final class WordCount {
     public static void main(String[] arguments) {
@@ -26,7 +27,7 @@ public final class WordCount {
         settings.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
         settings.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, "100");
         settings.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, "1");
-        // Each word is forwarded by itself, so that a lost or doubled one is seen.
+        // Disable caching, so that every update is emitted and a lost or duplicated one is visible.
         settings.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, "0");
         settings.put("auto.offset.reset", "earliest");
         if (arguments[5].equals("classic")) {

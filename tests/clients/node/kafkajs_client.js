@@ -1,4 +1,4 @@
-// kafkajs: producing only, and only the codecs it has built in.
+// Compatibility test client for kafkajs. It only produces, and only with the built-in codecs.
 'use strict'
 
 const fs = require('fs')

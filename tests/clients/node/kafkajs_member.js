@@ -1,21 +1,22 @@
 // A member of a consumer group: kafkajs_member.js BOOTSTRAP GROUP TOPIC
 //
-// It says on standard output what happens, a line each: "A" after an assignment, "R partition offset key" for a record,
-// "C" after a commit, "E reason" for an error that it goes on after. It leaves the group when standard input ends.
+// Prints one line per event: "A" after an assignment, "R partition offset key" for a record, "C"
+// after a commit and "E reason" for a non-fatal error. Leaves the group when standard input is
+// closed.
 'use strict'
 
 const path = require('path')
 const { Kafka, logLevel } = require(path.join(process.env.NODE_MODULES, 'kafkajs'))
 
-const say = (line) => process.stdout.write(line + '\n')
+const printLine = (line) => process.stdout.write(line + '\n')
 
 async function main() {
   const [bootstrap, groupId, topic] = process.argv.slice(2)
   const retry = { retries: 100, maxRetryTime: 1000 }
   const kafka = new Kafka({ clientId: 'kafkajs', brokers: [bootstrap], logLevel: logLevel.NOTHING, retry })
   const consumer = kafka.consumer({ groupId, sessionTimeout: 6000, heartbeatInterval: 500, maxWaitTimeInMs: 200, retry })
-  consumer.on(consumer.events.GROUP_JOIN, () => say('A'))
-  consumer.on(consumer.events.CRASH, ({ payload }) => say('E ' + payload.error))
+  consumer.on(consumer.events.GROUP_JOIN, () => printLine('A'))
+  consumer.on(consumer.events.CRASH, ({ payload }) => printLine('E ' + payload.error))
   process.stdin.resume()
   process.stdin.on('end', async () => {
     await consumer.disconnect()
@@ -29,13 +30,13 @@ async function main() {
       let next = null
       for (const message of batch.messages) {
         if (!isRunning() || isStale()) break
-        say(`R ${batch.partition} ${message.offset} ${message.key}`)
+        printLine(`R ${batch.partition} ${message.offset} ${message.key}`)
         resolveOffset(message.offset)
         next = String(BigInt(message.offset) + 1n)
       }
       if (next !== null) {
         await consumer.commitOffsets([{ topic, partition: batch.partition, offset: next }])
-        say('C')
+        printLine('C')
       }
       await heartbeat()
     },
@@ -43,6 +44,6 @@ async function main() {
 }
 
 main().catch((error) => {
-  say('E ' + error)
+  printLine('E ' + error)
   process.exit(1)
 })

@@ -1,14 +1,14 @@
-// A producer that stays open: kafkajs_sender.js BOOTSTRAP
+// A long-lived producer. Usage: kafkajs_sender.js BOOTSTRAP
 //
-// For each line "TOPIC FIRST COUNT" on standard input it sends the numbers from FIRST on to partition 0, and says "ok", or
-// "E reason", when all of them are acknowledged or given up.
+// For each line "TOPIC FIRST COUNT" on standard input, it produces COUNT numbers starting at FIRST
+// to partition 0, waits for the results, and prints "ok" or "E reason".
 'use strict'
 
 const path = require('path')
 const readline = require('readline')
 const { Kafka, logLevel } = require(path.join(process.env.NODE_MODULES, 'kafkajs'))
 
-const say = (line) => process.stdout.write(line.replaceAll('\n', ' ') + '\n')
+const printLine = (line) => process.stdout.write(line.replaceAll('\n', ' ') + '\n')
 
 async function main() {
   const kafka = new Kafka({ clientId: 'kafkajs', brokers: [process.argv[2]], logLevel: logLevel.NOTHING })
@@ -18,19 +18,19 @@ async function main() {
     const [topic, first, count] = line.split(' ')
     const numbers = Array.from({ length: Number(count) }, (_, index) => Number(first) + index)
     try {
-      // One request each: what is sent in one is one batch.
+      // Send one record per request, because kafkajs puts the records of a request in one batch.
       for (const number of numbers) {
         await producer.send({ topic, messages: [{ value: String(number), partition: 0 }] })
       }
-      say('ok')
+      printLine('ok')
     } catch (error) {
-      say('E ' + error)
+      printLine('E ' + error)
     }
   }
   await producer.disconnect()
 }
 
 main().catch((error) => {
-  say('E ' + error)
+  printLine('E ' + error)
   process.exit(1)
 })

@@ -1,4 +1,4 @@
-"""aiokafka."""
+"""Compatibility test client for aiokafka."""
 
 import asyncio
 import time
@@ -14,8 +14,8 @@ async def create(task):
     await admin.start()
     try:
         topics = [NewTopic(t["topic"], task["partitions"], task["replicas"]) for t in task["topics"]]
-        answer = await admin.create_topics(topics, timeout_ms=30000)
-        for error in answer.topic_errors:
+        response = await admin.create_topics(topics, timeout_ms=30000)
+        for error in response.topic_errors:
             if error[1] != 0:
                 raise RuntimeError(f"create topics: {error}")
     finally:
@@ -44,7 +44,7 @@ async def produce_one(task, spec):
                 )
             )
         await asyncio.gather(*sent)
-    except Exception as error:  # whatever the client raises is the cell's answer
+    except Exception as error:  # any client error is reported as the test result
         return f"{type(error).__name__}: {error}"
     finally:
         await producer.stop()
@@ -72,20 +72,20 @@ async def consume(task):
     )
     await consumer.start()
     checks = {spec["topic"]: job.TopicCheck(spec, task["partitions"]) for spec in task["topics"]}
-    places = [aiokafka.TopicPartition(t, p) for t in checks for p in range(task["partitions"])]
-    consumer.assign(places)
-    for place, end in (await consumer.end_offsets(places)).items():
-        checks[place.topic].ends[place.partition] = end
-    for place in places:
-        consumer.seek(place, 0)
+    all_partitions = [aiokafka.TopicPartition(t, p) for t in checks for p in range(task["partitions"])]
+    consumer.assign(all_partitions)
+    for tp, end in (await consumer.end_offsets(all_partitions)).items():
+        checks[tp.topic].ends[tp.partition] = end
+    for tp in all_partitions:
+        consumer.seek(tp, 0)
     deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
     while not all(check.complete() for check in checks.values()) and time.monotonic() < deadline:
-        for place, messages in (await consumer.getmany(timeout_ms=200)).items():
-            check = checks[place.topic]
+        for tp, messages in (await consumer.getmany(timeout_ms=200)).items():
+            check = checks[tp.topic]
             deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
             for message in messages:
                 check.feed(
-                    place.partition,
+                    tp.partition,
                     message.offset,
                     message.key,
                     message.value,

@@ -1,14 +1,15 @@
-"""A compacted topic against a model, by confluent-kafka.
+"""Checks a compacted topic against a model, using confluent-kafka.
 
     compaction.py BOOTSTRAP TOPIC KEYS RECORDS SEED
 
-Makes the topic, writes RECORDS random updates and deletes of KEYS keys as an idempotent producer, and says on standard
-output how many are acknowledged ("P count"), whoever kills the broker meanwhile. Then it reads the topic from the
-beginning until enough of what is outdated is gone, and compares: the newest record of each key is there, at the offset
-at which it was acknowledged; nothing is there that was not acknowledged just there; offsets rise. The last line is
-"passed: ..." or "FAILED: ...".
+Creates the topic and produces RECORDS random updates and tombstones for KEYS keys with an
+idempotent producer, while the test may kill the broker. Prints "P count" as records are
+acknowledged. It then rereads the topic until enough obsolete records have been removed, and checks
+that each key's newest record is at its acknowledged offset, that every record matches what was
+acknowledged at its offset, and that offsets increase. The last line is "passed: ..." or "FAILED:
+...".
 
-Before all that it shows that it can fail: in a small made-up topic each kind of error is planted once.
+A self-test runs first and checks that each kind of error is detected.
 """
 
 import functools
@@ -22,9 +23,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 4
 DELETES = 0.1
-# Of the records that were outdated when the last was written so many must be gone: what the newest segments hold stays.
-GONE = 0.7
-GONE_WITHIN = 180
+# The fraction of obsolete records that must be removed. The newest segments are not compacted.
+REMOVED_FRACTION = 0.7
+COMPACTION_TIMEOUT_S = 180
 TOPIC = {
     "cleanup.policy": "compact",
     "min.cleanable.dirty.ratio": "0.05",
@@ -32,21 +33,22 @@ TOPIC = {
 }
 
 
-def say(line):
+def print_line(line):
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
 
 def value_of(key, version):
-    """What version of a key is written; it tells which it is."""
+    """Returns the value for a version of a key. The value identifies both."""
     return b"%d.%d." % (key, version) + b"x" * ((key + version * 31) % 400)
 
 
 class Model:
-    """What was acknowledged: by offset, and the newest of each key."""
+    """The acknowledged records by offset, and the newest offset of each key."""
 
     def __init__(self, keys):
-        # Key and version by offset, -1 for offsets that nobody was told of; a version below -1 is a tombstone.
+        # Key and version by offset. -1 marks an unacknowledged offset, and a version below -1 a
+        # tombstone.
         self.keys = [array("q") for _ in range(PARTITIONS)]
         self.versions = [array("q") for _ in range(PARTITIONS)]
         self.newest = array("q", [-1]) * keys
@@ -65,7 +67,7 @@ class Model:
         return sum(len(keys) for keys in self.keys) - sum(offset >= 0 for offset in self.newest)
 
     def compare(self, partitions):
-        """What is wrong with a topic that was read; `partitions` has (offset, key, value) of each."""
+        """Returns the mismatches. `partitions` holds each partition's (offset, key, value) list."""
         wrong, seen = [], array("q", [-1]) * len(self.newest)
         for partition, records in enumerate(partitions):
             keys, versions, before = self.keys[partition], self.versions[partition], -1
@@ -78,7 +80,7 @@ class Model:
                     continue
                 version = versions[offset]
                 if value != (None if version < -1 else value_of(key, version)):
-                    wrong.append(f"value: key {key} has another at {offset} of partition {partition}")
+                    wrong.append(f"value: key {key} has the wrong value at {offset} of partition {partition}")
                 seen[key] = offset
         for key, (newest, found) in enumerate(zip(self.newest, seen)):
             if newest == found or newest < 0:
@@ -86,7 +88,7 @@ class Model:
             deleted = self.versions[key % PARTITIONS][newest] < -1
             if found < 0 and deleted:
                 continue
-            wrong.append(f"{'back' if deleted else 'lost'}: the newest of key {key} is at {newest}, there is {found}")
+            wrong.append(f"{'back' if deleted else 'lost'}: the newest record of key {key} should be at {newest}, found {found}")
         return wrong
 
 
@@ -101,7 +103,7 @@ def self_test():
         for key in range(PARTITIONS)
     ]
     if model.compare(whole):
-        raise AssertionError(f"a sound topic: {model.compare(whole)}")
+        raise AssertionError(f"a valid topic was rejected: {model.compare(whole)}")
     planted = {
         "lost": lambda topic: topic[0].pop(0),
         "back": lambda topic: topic[3].insert(0, (0, 3, value_of(3, 0))),
@@ -113,17 +115,17 @@ def self_test():
         topic = [list(records) for records in whole]
         plant(topic)
         if not any(line.startswith(kind + ":") for line in model.compare(topic)):
-            raise AssertionError(f"a planted error is not seen: {kind}")
+            raise AssertionError(f"a planted error was not detected: {kind}")
 
 
 def create(bootstrap, topic, records):
-    # Some segments in each partition, and not too many.
+    # Choose a segment size that gives each partition a moderate number of segments.
     config = TOPIC | {"segment.bytes": str((16 if records > 1_000_000 else 1) << 20)}
     admin = AdminClient({"bootstrap.servers": bootstrap})
     admin.create_topics([NewTopic(topic, PARTITIONS, 1, config=config)])[topic].result(30)
 
 
-def write(bootstrap, topic, model, keys, records, dice):
+def write(bootstrap, topic, model, keys, records, rng):
     producer = confluent_kafka.Producer(
         {
             "bootstrap.servers": bootstrap,
@@ -144,15 +146,15 @@ def write(bootstrap, topic, model, keys, records, dice):
         model.add(message.partition(), message.offset(), key, version)
         acknowledged += 1
         if acknowledged % 1000 == 0:
-            say(f"P {acknowledged}")
+            print_line(f"P {acknowledged}")
 
     versions = array("q", [0]) * keys
     for number in range(records):
-        # Each key once, and then any.
-        key = number if number < keys else dice.randrange(keys)
+        # Write every key once, then random keys.
+        key = number if number < keys else rng.randrange(keys)
         version = versions[key]
         versions[key] += 1
-        deletes = number >= keys and dice.random() < DELETES
+        deletes = number >= keys and rng.random() < DELETES
         value = None if deletes else value_of(key, version)
         callback = functools.partial(done, key, -2 - version if deletes else version)
         while True:
@@ -170,19 +172,19 @@ def write(bootstrap, topic, model, keys, records, dice):
 
 
 def read(bootstrap, topic):
-    """Everything that is there, by partition."""
+    """Returns all records of the topic, by partition."""
     consumer = confluent_kafka.Consumer(
-        {"bootstrap.servers": bootstrap, "group.id": "nobody", "enable.auto.commit": False, "check.crcs": True}
+        {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True}
     )
     found = [[] for _ in range(PARTITIONS)]
     ends = [consumer.get_watermark_offsets(confluent_kafka.TopicPartition(topic, it), 30)[1] for it in range(PARTITIONS)]
     consumer.assign([confluent_kafka.TopicPartition(topic, it, 0) for it in range(PARTITIONS)])
-    # The last record of a partition is never compacted away: nothing is newer.
+    # Compaction never removes a partition's last record, so the end offset is reachable.
     left = {partition for partition, end in enumerate(ends) if end > 0}
-    deadline = time.monotonic() + GONE_WITHIN
+    deadline = time.monotonic() + COMPACTION_TIMEOUT_S
     while left:
         if time.monotonic() > deadline:
-            raise RuntimeError(f"partitions {left} are not read to their ends {ends}")
+            raise RuntimeError(f"timed out reading partitions {left} to their end offsets {ends}")
         for message in consumer.consume(10_000, timeout=1.0):
             if message.error():
                 raise RuntimeError(str(message.error()))
@@ -201,21 +203,21 @@ def main():
     create(bootstrap, topic, records)
     write(bootstrap, topic, model, keys, records, random.Random(seed))
     outdated = model.outdated()
-    say("W")
-    deadline = time.monotonic() + GONE_WITHIN
+    print_line("W")
+    deadline = time.monotonic() + COMPACTION_TIMEOUT_S
     while True:
         found = read(bootstrap, topic)
         wrong = model.compare(found)
         gone = records - sum(len(partition) for partition in found)
         if wrong:
-            say(f"FAILED: {len(wrong)} wrong, such as {wrong[:3]}")
+            print_line(f"FAILED: {len(wrong)} wrong, such as {wrong[:3]}")
             sys.exit(1)
-        if gone >= GONE * outdated:
+        if gone >= REMOVED_FRACTION * outdated:
             break
         if time.monotonic() > deadline:
-            say(f"FAILED: only {gone} of {outdated} outdated records are gone")
+            print_line(f"FAILED: only {gone} of {outdated} outdated records are gone")
             sys.exit(1)
-    say(f"passed: {records} records of {keys} keys acknowledged, {gone} of {outdated} outdated ones gone, nothing else")
+    print_line(f"passed: {records} records of {keys} keys acknowledged, {gone} of {outdated} outdated ones gone, nothing else")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""confluent-kafka (librdkafka)."""
+"""Compatibility test client for confluent-kafka (librdkafka)."""
 
 import time
 

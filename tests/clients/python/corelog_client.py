@@ -1,4 +1,4 @@
-"""Corelog's own command line, by the protocol that CORELOG_PROTOCOL names."""
+"""Compatibility test client for the Corelog CLI. CORELOG_PROTOCOL selects the protocol."""
 
 import json
 import os
@@ -10,11 +10,11 @@ import job
 
 PROGRAM = os.environ["CORELOG_BIN"]
 PROTOCOL = os.environ["CORELOG_PROTOCOL"]
-AT_ONCE = 2
+CONCURRENCY = 2
 
 
 def run(task, arguments, text=None):
-    """Runs the program against the task's broker; an error text when it fails."""
+    """Runs the CLI against the task's broker. Returns stdout and an error message or None."""
     bootstrap = task["native"] if PROTOCOL == "native" else task["bootstrap"]
     command = [PROGRAM, *arguments, "--bootstrap", bootstrap, "--protocol", PROTOCOL]
     done = subprocess.run(command, input=text, capture_output=True, timeout=180, check=False)
@@ -71,13 +71,13 @@ def consume_one(task, spec):
             record["timestamp"],
         )
     check.error = check.error or error
-    # --exit ends at what was the end of every partition, so what was read is the end.
+    # --exit stops at the end of every partition, so the counts read are the end offsets.
     check.ends = list(check.seen)
     return check.result()
 
 
 def consume(task):
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(CONCURRENCY) as pool:
         return list(pool.map(lambda spec: consume_one(task, spec), task["topics"]))
 
 

@@ -2,11 +2,12 @@
 
     corelog_member.py NAME BOOTSTRAP GROUP TOPIC
 
-It says what members.py says, but for commits. The command does not tell of assignments: where it goes on elsewhere in a
-partition than behind the record before, there must have been one.
+The output is that of members.py, without commits. The CLI does not report assignments, so one is
+inferred whenever a partition's offsets are not consecutive.
 
-This process becomes the command, so that a kill meets it, and a child passes on what it prints. The other way round, what a
-killed parent had not passed on yet would be committed, and look like records that the group has skipped.
+This process execs the CLI, so that a kill reaches the CLI, and a child process forwards the output.
+If the parent forwarded it, a kill could drop lines for records that were already committed, and the
+group would appear to have skipped them.
 """
 
 import os
@@ -21,7 +22,7 @@ def leave_with_input(member):
         os.kill(member, signal.SIGINT)
 
 
-def pass_on(lines):
+def forward_output(lines):
     ends = {}
     for line in lines:
         partition, offset, _ = line.split(" ")
@@ -40,8 +41,8 @@ def main(bootstrap, group, topic):
         os.execv(command[0], command)
     os.close(prints)
     threading.Thread(target=leave_with_input, args=(member,), daemon=True).start()
-    pass_on(os.fdopen(printed))
-    # The other thread may still hold standard input.
+    forward_output(os.fdopen(printed))
+    # Skip interpreter shutdown: the other thread may still be blocked on standard input.
     os._exit(0)
 
 

@@ -1,6 +1,6 @@
-"""What the Python clients share: the job they are given, the records, and the check of what comes back.
+"""Shared by the Python clients: the job description, the test records and result verification.
 
-A job is a JSON file (first argument), its result a JSON file (second argument). See docs/testing.md.
+The first argument is the job's JSON file and the second the result file. See docs/testing.md.
 """
 
 import json
@@ -26,7 +26,7 @@ def result(topic, started, detail, records):
 
 
 class Records:
-    """One file of records; every topic that was sent from it is checked against it."""
+    """A file of test records, against which every topic produced from it is verified."""
 
     _loaded = {}
 
@@ -61,7 +61,7 @@ def headers_of(topic, index, with_seq=True):
 
 
 class TopicCheck:
-    """Compares what a consumer reads with what was sent: keys, values, headers, times, order, count."""
+    """Verifies the keys, values, headers, timestamps, order and count of consumed records."""
 
     def __init__(self, spec, partitions):
         self.topic = spec["topic"]

@@ -1,4 +1,4 @@
-"""kafka-python."""
+"""Compatibility test client for kafka-python."""
 
 import time
 
@@ -40,7 +40,7 @@ def produce_one(task, spec):
         producer.flush(timeout=60)
         for future in sent:
             future.get(timeout=30)
-    except Exception as error:  # whatever the client raises is the cell's answer
+    except Exception as error:  # any client error is reported as the test result
         return f"{type(error).__name__}: {error}"
     finally:
         producer.close()
@@ -68,20 +68,20 @@ def consume(task):
         max_poll_records=10000,
     )
     checks = {spec["topic"]: job.TopicCheck(spec, task["partitions"]) for spec in task["topics"]}
-    places = [kafka.TopicPartition(t, p) for t in checks for p in range(task["partitions"])]
-    consumer.assign(places)
-    for place, end in consumer.end_offsets(places).items():
-        checks[place.topic].ends[place.partition] = end
-    for place in places:
-        consumer.seek(place, 0)
+    all_partitions = [kafka.TopicPartition(t, p) for t in checks for p in range(task["partitions"])]
+    consumer.assign(all_partitions)
+    for tp, end in consumer.end_offsets(all_partitions).items():
+        checks[tp.topic].ends[tp.partition] = end
+    for tp in all_partitions:
+        consumer.seek(tp, 0)
     deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
     while not all(check.complete() for check in checks.values()) and time.monotonic() < deadline:
-        for place, messages in consumer.poll(timeout_ms=200).items():
-            check = checks[place.topic]
+        for tp, messages in consumer.poll(timeout_ms=200).items():
+            check = checks[tp.topic]
             deadline = time.monotonic() + job.PROGRESS_TIMEOUT_S
             for message in messages:
                 check.feed(
-                    place.partition,
+                    tp.partition,
                     message.offset,
                     message.key,
                     message.value,

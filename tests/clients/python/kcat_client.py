@@ -1,4 +1,4 @@
-"""kcat, driven through its standard input and output."""
+"""Compatibility test client for kcat, driven through its standard input and output."""
 
 import json
 import subprocess
@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import job
 
 SEPARATOR = "\t"
-AT_ONCE = 3
+CONCURRENCY = 3
 
 
 def produce_one(task, spec):
@@ -16,8 +16,8 @@ def produce_one(task, spec):
     for partition in range(task["partitions"]):
         lines = [
             key + SEPARATOR.encode() + value + b"\n"
-            for key, value, _, place, _ in records.rows
-            if place == partition
+            for key, value, _, tp, _ in records.rows
+            if tp == partition
         ]
         command = ["kcat", "-P", "-b", task["bootstrap"], "-t", spec["topic"], "-p", str(partition)]
         command += ["-K", SEPARATOR, "-z", spec["codec"], "-X", "acks=all", "-X", "linger.ms=5"]
@@ -42,7 +42,7 @@ def consume_one(task, spec):
     check = job.TopicCheck(spec, task["partitions"])
     command = ["kcat", "-C", "-b", task["bootstrap"], "-t", spec["topic"], "-o", "beginning", "-e", "-J"]
     command += ["-q", "-X", "fetch.wait.max.ms=50", "-X", "client.rack=" + task.get("rack", "")]
-    # Its standard error is dropped: a full pipe would stop it.
+    # Discard stderr, because kcat would block on a full pipe.
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         for line in process.stdout:
             message = json.loads(line)
@@ -58,13 +58,13 @@ def consume_one(task, spec):
         code = process.wait(timeout=60)
     if code != 0:
         check.error = check.error or f"kcat exit {code}"
-    # -e ends at the end of every partition, so what was read is the end.
+    # -e stops at the end of every partition, so the counts read are the end offsets.
     check.ends = list(check.seen)
     return check.result()
 
 
 def consume(task):
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(CONCURRENCY) as pool:
         return list(pool.map(lambda spec: consume_one(task, spec), task["topics"]))
 
 

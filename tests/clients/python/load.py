@@ -1,8 +1,8 @@
-"""Writers of a load on librdkafka: they go on through every fault and write the history of it.
+"""librdkafka producers that keep running through faults and record a history.
 
-The specification is the one of the Go program; the writers whose client is "confluent-kafka" are run
-here. "stop" on standard input ends them after what is in flight; "everywhere" is said once each of their
-partitions has acknowledged a record that was sent after the line "mark".
+Reads the same specification as tests/clients/go/load.go and runs the writers whose client is
+"confluent-kafka". "stop" on standard input stops them once in-flight records complete. Prints
+"everywhere" once each of their partitions has acknowledged a record sent after "mark".
 """
 
 import json
@@ -32,8 +32,8 @@ def value_of(number, size):
     return number.to_bytes(8, "big") + check.to_bytes(4, "big") + payload
 
 
-def say(line):
-    """One write a line: several threads speak."""
+def print_line(line):
+    """Prints a line with a single write, because several threads print."""
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
@@ -50,7 +50,7 @@ class History:
 
 
 class Frontier:
-    """Tells when every partition has taken a record again."""
+    """Detects when every partition has acknowledged a new record."""
 
     def __init__(self, spec, writers):
         written = {topic for writer in writers for topic in writer["topics"]}
@@ -63,13 +63,13 @@ class Frontier:
         with self.lock:
             self.since, self.missing = time.monotonic_ns(), set(self.all)
 
-    def acknowledged(self, place, sent):
+    def acknowledged(self, tp, sent):
         with self.lock:
-            if sent < self.since or place not in self.missing:
+            if sent < self.since or tp not in self.missing:
                 return
-            self.missing.remove(place)
+            self.missing.remove(tp)
             if not self.missing:
-                say("everywhere")
+                print_line("everywhere")
 
 
 class Writer(threading.Thread):
@@ -81,12 +81,13 @@ class Writer(threading.Thread):
 
     @staticmethod
     def logs():
-        """What the library says of itself on standard error: nothing, or the contexts that are asked for."""
+        """Returns librdkafka's log settings: silent unless LIBRDKAFKA_DEBUG lists debug contexts.
+        """
         contexts = os.environ.get("LIBRDKAFKA_DEBUG")
         return {"log_level": 7, "debug": contexts} if contexts else {"log_level": 0}
 
     def timeouts(self):
-        """How long a broker may take to answer; 0 is what the client comes with."""
+        """Returns the timeout settings. A request_timeout_ms of 0 keeps the client's defaults."""
         limit = self.spec.get("request_timeout_ms", 0)
         if limit == 0:
             return {}
@@ -106,7 +107,7 @@ class Writer(threading.Thread):
                 "bootstrap.servers": self.spec["bootstrap"],
                 "enable.idempotence": writer["idempotent"],
                 "acks": "all" if writer["acks"] == "all" else 1,
-                # Without idempotence only one request at a time keeps the order through a retry.
+                # Without idempotence, retries preserve order only with a single in-flight request.
                 "max.in.flight": 5 if writer["idempotent"] else 1,
                 "compression.type": writer["codec"],
                 "linger.ms": 1,
@@ -177,7 +178,7 @@ def main():
 
     def report():
         while not stopping.wait(0.05):
-            say(f"acknowledged {sum(writer.acknowledged for writer in writers)}")
+            print_line(f"acknowledged {sum(writer.acknowledged for writer in writers)}")
 
     threading.Thread(target=report, daemon=True).start()
     for command in sys.stdin:
@@ -188,7 +189,7 @@ def main():
     for writer in writers:
         writer.join()
     history.file.close()
-    say(f"stopped {sum(writer.acknowledged for writer in writers)}")
+    print_line(f"stopped {sum(writer.acknowledged for writer in writers)}")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Python clients that log in: logins.py confluent-kafka|kafka-python|kcat
+"""Authentication tests. Usage: authentication.py confluent-kafka|kafka-python|kcat
 
-For each line on standard input, a JSON object that says where and as whom, one record is sent; the answer is "ok", or
-"E reason".
+Each line on standard input is a JSON object with an address and credentials. The client produces
+one record and prints "ok" or "E reason".
 """
 
 import json
@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 
-PATIENCE_S = 12
+TIMEOUT_S = 12
 
 
 def confluent(task):
@@ -19,7 +19,7 @@ def confluent(task):
     settings = {
         "bootstrap.servers": task["bootstrap"],
         "security.protocol": task["protocol"],
-        "message.timeout.ms": PATIENCE_S * 1000,
+        "message.timeout.ms": TIMEOUT_S * 1000,
         "error_cb": lambda error: reasons.append(str(error)),
         "log_level": 0,
     }
@@ -38,12 +38,12 @@ def confluent(task):
     outcome = []
     producer = confluent_kafka.Producer(settings)
     producer.produce(task["topic"], task["value"], on_delivery=lambda error, _: outcome.append(error))
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while not outcome and not reasons and time.monotonic() < deadline:
         producer.poll(0.1)
     if reasons or not outcome or outcome[0] is not None:
         producer.purge()
-        raise RuntimeError(reasons or outcome or "no answer")
+        raise RuntimeError(reasons or outcome or "no response")
 
 
 def kafka_python(task):
@@ -57,8 +57,8 @@ def kafka_python(task):
     settings = {
         "bootstrap_servers": task["bootstrap"],
         "security_protocol": task["protocol"],
-        "bootstrap_timeout_ms": PATIENCE_S * 500,
-        "max_block_ms": PATIENCE_S * 1000,
+        "bootstrap_timeout_ms": TIMEOUT_S * 500,
+        "max_block_ms": TIMEOUT_S * 1000,
         "ssl_cafile": task.get("ca"),
         "ssl_certfile": task.get("certificate"),
         "ssl_keyfile": task.get("key"),
@@ -71,13 +71,13 @@ def kafka_python(task):
         settings["sasl_oauth_token_provider"] = Bearer()
     producer = kafka.KafkaProducer(**settings)
     try:
-        producer.send(task["topic"], task["value"].encode()).get(timeout=PATIENCE_S)
+        producer.send(task["topic"], task["value"].encode()).get(timeout=TIMEOUT_S)
     finally:
         producer.close(timeout=1)
 
 
 def kcat(task):
-    """With the librdkafka of the distribution, which is years older than confluent-kafka's."""
+    """kcat uses the distribution's librdkafka, which is years older than confluent-kafka's."""
     names = {
         "protocol": "security.protocol",
         "ca": "ssl.ca.location",
@@ -87,7 +87,7 @@ def kcat(task):
         "user": "sasl.username",
         "password": "sasl.password",
     }
-    command = ["kcat", "-P", "-b", task["bootstrap"], "-t", task["topic"], "-X", f"message.timeout.ms={PATIENCE_S * 1000}"]
+    command = ["kcat", "-P", "-b", task["bootstrap"], "-t", task["topic"], "-X", f"message.timeout.ms={TIMEOUT_S * 1000}"]
     command += [f"-X{name}={task[key]}" for key, name in names.items() if task.get(key)]
     done = subprocess.run(command, input=task["value"], text=True, capture_output=True)
     if done.returncode:
@@ -100,5 +100,5 @@ for line in sys.stdin:
     try:
         CLIENTS[sys.argv[1]](json.loads(line))
         print("ok", flush=True)
-    except Exception as error:  # whatever a client raises is its answer
+    except Exception as error:  # any client error is reported as the result
         print("E", repr(error).replace("\n", " "), flush=True)

@@ -1,9 +1,9 @@
-"""A member of a consumer group, on each of the Python clients.
+"""A consumer group member for each of the Python clients.
 
     members.py CLIENT BOOTSTRAP GROUP TOPIC
 
-It says on standard output what happens, a line each: "A" after an assignment, "R partition offset key" for a record,
-"C" after a commit, "E reason" for an error that it goes on after. It leaves the group when standard input ends.
+Prints one line per event: "A" after an assignment, "R partition offset key" for a record, "C" after
+a commit and "E reason" for a non-fatal error. Leaves the group when standard input is closed.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ SESSION_MS = 6000
 HEARTBEAT_MS = 500
 
 
-def say(line):
+def print_line(line):
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
@@ -50,21 +50,21 @@ def confluent(bootstrap, group, topic, protocol):
         settings["heartbeat.interval.ms"] = HEARTBEAT_MS
         settings["partition.assignment.strategy"] = "cooperative-sticky"
     consumer = confluent_kafka.Consumer(settings)
-    consumer.subscribe([topic], on_assign=lambda _consumer, _partitions: say("A"))
+    consumer.subscribe([topic], on_assign=lambda _consumer, _partitions: print_line("A"))
     while not ended.is_set():
         got = False
         for message in consumer.consume(500, timeout=0.2):
             if message.error():
-                say(f"E {message.error()}")
+                print_line(f"E {message.error()}")
                 continue
             record(message.partition(), message.offset(), message.key())
             got = True
         if got:
             try:
                 consumer.commit(asynchronous=False)
-                say("C")
+                print_line("C")
             except confluent_kafka.KafkaException as error:
-                say(f"E {error}")
+                print_line(f"E {error}")
     consumer.close()
 
 
@@ -77,7 +77,7 @@ def kafka_python(bootstrap, group, topic):
             pass
 
         def on_partitions_assigned(self, assigned):
-            say("A")
+            print_line("A")
 
     ended = end_of_input()
     consumer = kafka.KafkaConsumer(
@@ -92,14 +92,14 @@ def kafka_python(bootstrap, group, topic):
     while not ended.is_set():
         try:
             batches = consumer.poll(timeout_ms=200)
-            for place, messages in batches.items():
+            for tp, messages in batches.items():
                 for message in messages:
-                    record(place.partition, message.offset, message.key)
+                    record(tp.partition, message.offset, message.key)
             if batches:
                 consumer.commit()
-                say("C")
+                print_line("C")
         except KafkaError as error:
-            say(f"E {error!r}")
+            print_line(f"E {error!r}")
     consumer.close()
 
 
@@ -112,7 +112,7 @@ async def aio(bootstrap, group, topic):
             pass
 
         async def on_partitions_assigned(self, assigned):
-            say("A")
+            print_line("A")
 
     ended = end_of_input()
     consumer = aiokafka.AIOKafkaConsumer(
@@ -128,14 +128,14 @@ async def aio(bootstrap, group, topic):
     while not ended.is_set():
         try:
             batches = await consumer.getmany(timeout_ms=200)
-            for place, messages in batches.items():
+            for tp, messages in batches.items():
                 for message in messages:
-                    record(place.partition, message.offset, message.key)
+                    record(tp.partition, message.offset, message.key)
             if batches:
                 await consumer.commit()
-                say("C")
+                print_line("C")
         except KafkaError as error:
-            say(f"E {error!r}")
+            print_line(f"E {error!r}")
     await consumer.stop()
 
 

@@ -1,11 +1,12 @@
-"""Reads `__consumer_offsets` as a lag tool does, from Kafka's published record formats, and compares what it says.
+"""Decodes `__consumer_offsets` with Kafka's record formats, as lag monitors do, and verifies it.
 
     offsets_topic.py BOOTSTRAP JAVA_CLASS_PATH
 
-Groups commit offsets, one is deleted again, and one member of each protocol is alive. Then every record of the topic is
-decoded, and must say what was committed, what the broker tells by OffsetFetch, and what the members hold; each record must
-stand in the partition that its group hashes to. Kafka's own formatter (kafka-console-consumer) reads the topic as well and
-must tell the same offsets. The last line is "passed: ..." or "FAILED: ...".
+Several groups commit offsets, one group is deleted, and one member of each group protocol stays
+active. The decoded records must match the commits, the OffsetFetch responses and the members'
+assignments, and each record must be in the partition that its group id hashes to. Kafka's
+OffsetsMessageFormatter must report the same offsets. The last line is "passed: ..." or "FAILED:
+...".
 """
 
 import base64
@@ -23,16 +24,16 @@ from confluent_kafka.admin import AdminClient, NewTopic
 OFFSETS = "__consumer_offsets"
 TOPICS = {"lag.a": 6, "lag.b": 3}
 GROUPS = ["plain", "with spaces and: signs", "größe-😀", *(f"group-{number}" for number in range(9))]
-PATIENCE = 60
+TIMEOUT_S = 60
 
 
-def say(line):
+def print_line(line):
     sys.stdout.write(line + "\n")
     sys.stdout.flush()
 
 
 class Cursor:
-    """A record's bytes. Flexible versions have compact lengths and end every structure in tagged fields (KIP-482)."""
+    """Decodes a record. Flexible versions use compact lengths and tagged fields (KIP-482)."""
 
     def __init__(self, data):
         self.data, self.at, self.flexible = data, 0, False
@@ -56,7 +57,7 @@ class Cursor:
             shift += 7
 
     def length(self, size):
-        """Of text (2 bytes) or of anything else (4 bytes); -1 stands for null."""
+        """Reads a length: `size` is 2 for strings and 4 for bytes and arrays. -1 means null."""
         return self.varint() - 1 if self.flexible else self.number(size)
 
     def text(self):
@@ -84,7 +85,7 @@ class Cursor:
 
 
 def decode_key(data):
-    """The kind of a record and what it is about."""
+    """Returns the record type followed by the key's fields."""
     cursor = Cursor(data)
     kind = cursor.number(2)
     if kind in (0, 1):
@@ -142,14 +143,14 @@ def classic_value(cursor, version):
 
 
 def subscription(data):
-    """What a consumer tells its leader (ConsumerProtocolSubscription); the rest behind the topics is passed over."""
+    """Returns the topics of a ConsumerProtocolSubscription, ignoring the later fields."""
     cursor = Cursor(data)
     cursor.number(2)
     return sorted(cursor.array(cursor.text))
 
 
 def assignment(data):
-    """What it is given (ConsumerProtocolAssignment)."""
+    """Returns the partitions of a ConsumerProtocolAssignment."""
     if not data:
         return []
     cursor = Cursor(data)
@@ -208,26 +209,26 @@ VALUES = {
 }
 
 
-def home_of(group, partitions):
-    """Java's hash of the group's name, as Kafka has it."""
+def partition_for(group, partitions):
+    """Returns the group's partition, computed from Java's String.hashCode as in Kafka."""
     units = group.encode("utf-16-be")
     result = 0
     for at in range(0, len(units), 2):
         result = (31 * result + int.from_bytes(units[at:at + 2], "big")) & 0xFFFFFFFF
-    # A negative number without its sign; the smallest of all becomes 0.
+    # Kafka's Utils.abs: the absolute value, except that Integer.MIN_VALUE becomes 0.
     return (0 if result == 1 << 31 else min(result, (1 << 32) - result)) % partitions
 
 
 def read(bootstrap, partitions):
-    """The newest value of each key, and the partition in which it stands."""
+    """Returns the newest value of each key and the partition that contains it."""
     consumer = confluent_kafka.Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
-    ends = [consumer.get_watermark_offsets(TopicPartition(OFFSETS, it), PATIENCE)[1] for it in range(partitions)]
+    ends = [consumer.get_watermark_offsets(TopicPartition(OFFSETS, it), TIMEOUT_S)[1] for it in range(partitions)]
     left = {partition for partition, end in enumerate(ends) if end > 0}
     consumer.assign([TopicPartition(OFFSETS, partition, 0) for partition in left])
-    found, deadline = {}, time.monotonic() + PATIENCE
+    found, deadline = {}, time.monotonic() + TIMEOUT_S
     while left:
         if time.monotonic() > deadline:
-            raise RuntimeError(f"partitions {left} are not read to their ends")
+            raise RuntimeError(f"timed out reading partitions {left}")
         for message in consumer.consume(1000, 1.0):
             if message.error():
                 raise RuntimeError(str(message.error()))
@@ -246,12 +247,12 @@ def read(bootstrap, partitions):
 
 
 def read_by_kafka(bootstrap, class_path):
-    """The newest offset of each partition, as Kafka's own formatter prints it."""
+    """Returns the newest committed offset of each partition, according to Kafka's formatter."""
     command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", class_path, "org.apache.kafka.tools.consumer.ConsoleConsumer"]
     command += ["--bootstrap-server", bootstrap, "--topic", OFFSETS, "--from-beginning", "--timeout-ms", "8000"]
     command += ["--formatter", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE * 2)
-    # One record after the other, and nothing in between.
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S * 2)
+    # The formatter prints JSON objects without separators.
     found, decoder, text, at = {}, json.JSONDecoder(), done.stdout.strip(), 0
     while at < len(text):
         record, at = decoder.raw_decode(text, at)
@@ -269,7 +270,7 @@ def read_by_kafka(bootstrap, class_path):
 
 
 class Member:
-    """A consumer that is alive until the end."""
+    """A consumer that stays in its group until `leave` is called."""
 
     def __init__(self, bootstrap, group, protocol, topics):
         self.group, self.held, self.ended = group, None, threading.Event()
@@ -308,11 +309,11 @@ def offsets_in(found):
 
 
 def compare(found, expected, members, ids, partitions):
-    """What the decoded records say differently."""
+    """Returns the differences between the decoded records and the expected state."""
     wrong = []
     for key, record in found.items():
-        if record["partition"] != home_of(key[1], partitions):
-            wrong.append(f"{key} stands in partition {record['partition']}, not {home_of(key[1], partitions)}")
+        if record["partition"] != partition_for(key[1], partitions):
+            wrong.append(f"{key} is in partition {record['partition']}, not {partition_for(key[1], partitions)}")
     for key, (offset, metadata) in expected.items():
         value = found.get(("offset", *key), {"value": None})["value"]
         if value is None or (value["offset"], value["metadata"]) != (offset, metadata):
@@ -323,8 +324,8 @@ def compare(found, expected, members, ids, partitions):
         wrong.append("a deleted group has records")
     classic, new = members
     value = found.get(("classic", classic.group), {"value": {"members": []}})["value"]
-    told = [(one["client"], one["reads"], one["holds"]) for one in value["members"]]
-    if told != [(f"client of {classic.group}", ["lag.a"], classic.held)] or value["protocol_type"] != "consumer":
+    reported = [(one["client"], one["reads"], one["holds"]) for one in value["members"]]
+    if reported != [(f"client of {classic.group}", ["lag.a"], classic.held)] or value["protocol_type"] != "consumer":
         wrong.append(f"{classic.group} holds {classic.held}, decoded {value}")
     current = [record["value"] for key, record in found.items() if key[:2] == ("current", new.group)]
     target = [record["value"] for key, record in found.items() if key[:2] == ("target of", new.group)]
@@ -342,57 +343,57 @@ def main():
     bootstrap, class_path = sys.argv[1:3]
     admin = AdminClient({"bootstrap.servers": bootstrap})
     for made in admin.create_topics([NewTopic(name, count, 1) for name, count in TOPICS.items()]).values():
-        made.result(PATIENCE)
-    places = [(topic, partition) for topic, count in TOPICS.items() for partition in range(count)]
+        made.result(TIMEOUT_S)
+    all_partitions = [(topic, partition) for topic, count in TOPICS.items() for partition in range(count)]
     expected = {}
     for number, group in enumerate([*GROUPS, "gone"]):
         for round_of in range(3):
-            some = places[number % 4::2]
-            offsets = {place: (1000 * number + 10 * round_of + at, f"{group} {round_of}") for at, place in enumerate(some)}
+            some = all_partitions[number % 4::2]
+            offsets = {tp: (1000 * number + 10 * round_of + at, f"{group} {round_of}") for at, tp in enumerate(some)}
             commit(bootstrap, group, offsets)
-        # confluent-kafka sends the zero behind a text as well.
-        told = {(group, *place): (offset, metadata + "\0") for place, (offset, metadata) in offsets.items()}
-        expected |= told if group != "gone" else {}
+        # confluent-kafka includes the string's terminating NUL in the metadata.
+        reported = {(group, *tp): (offset, metadata + "\0") for tp, (offset, metadata) in offsets.items()}
+        expected |= reported if group != "gone" else {}
     for deleted in admin.delete_consumer_groups(["gone"]).values():
-        deleted.result(PATIENCE)
+        deleted.result(TIMEOUT_S)
     members = [Member(bootstrap, "live-classic", "classic", ["lag.a"]), Member(bootstrap, "live-new", "consumer", ["lag.a", "lag.b"])]
     described = admin.describe_topics(confluent_kafka.TopicCollection([*TOPICS, OFFSETS]))
-    described = {name: future.result(PATIENCE) for name, future in described.items()}
-    # Kafka writes ids in the alphabet for addresses, librdkafka in the plain one.
+    described = {name: future.result(TIMEOUT_S) for name, future in described.items()}
+    # Kafka encodes topic ids in URL-safe base64, librdkafka in standard base64.
     ids = {name: str(one.topic_id).translate(str.maketrans("+/", "-_")) for name, one in described.items()}
     partitions = len(described[OFFSETS].partitions)
     try:
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT_S
         while [len(member.held or []) for member in members] != [6, 9]:
             if time.monotonic() > deadline:
                 raise RuntimeError(f"members hold {[member.held for member in members]}")
             time.sleep(0.05)
         found = read(bootstrap, partitions)
         wrong = compare(found, expected, members, ids, partitions)
-        # The check must see what is wrong.
+        # Check that the comparison detects a wrong offset.
         planted = copy.deepcopy(found)
-        planted["offset", GROUPS[0], *places[0]]["value"]["offset"] += 1
+        planted["offset", GROUPS[0], *all_partitions[0]]["value"]["offset"] += 1
         if not compare(planted, expected, members, ids, partitions):
-            wrong.append("a planted offset is not seen")
-        # What OffsetFetch says, of every group that there is.
+            wrong.append("a planted offset was not detected")
+        # Compare with OffsetFetch for every group.
         decoded = offsets_in(found)
         for group in sorted({key[0] for key in decoded}):
-            asked = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(PATIENCE)
-            told = {(group, one.topic, one.partition): one.offset for one in asked.topic_partitions}
-            if told != {key: offset for key, offset in decoded.items() if key[0] == group}:
-                wrong.append(f"{group}: OffsetFetch says {told}")
+            fetched = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(TIMEOUT_S)
+            reported = {(group, one.topic, one.partition): one.offset for one in fetched.topic_partitions}
+            if reported != {key: offset for key, offset in decoded.items() if key[0] == group}:
+                wrong.append(f"{group}: OffsetFetch returned {reported}")
         by_kafka = read_by_kafka(bootstrap, class_path)
         if by_kafka != decoded:
             differing = sorted(set(by_kafka.items()) ^ set(decoded.items()))
-            wrong.append(f"Kafka's formatter says otherwise: {differing[:4]}")
+            wrong.append(f"Kafka's formatter differs: {differing[:4]}")
     finally:
         for member in members:
             member.leave()
     if wrong:
-        say(f"FAILED: {len(wrong)} wrong, such as {wrong[:3]}")
+        print_line(f"FAILED: {len(wrong)} wrong, such as {wrong[:3]}")
         sys.exit(1)
     kinds = sorted({key[0] for key in found})
-    say(f"passed: {len(found)} keys of kinds {', '.join(kinds)}; {len(decoded)} offsets, the same by OffsetFetch and by Kafka's formatter")
+    print_line(f"passed: {len(found)} keys of kinds {', '.join(kinds)}; {len(decoded)} offsets, the same by OffsetFetch and by Kafka's formatter")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""A member of a share group with confluent-kafka: share_members.py NAME BOOTSTRAP GROUP TOPIC.
+"""A confluent-kafka share group member. Usage: share_members.py NAME BOOTSTRAP GROUP TOPIC
 
-It says the same as tests/clients/java/ShareMember.java, and does the same with its records."""
+Its output and acknowledgements are the same as those of tests/clients/java/ShareMember.java.
+"""
 
 import sys
 import threading
@@ -9,39 +10,39 @@ import time
 from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer
 
 
-def say(line):
+def print_line(line):
     print(line, flush=True)
 
 
 def work(consumer):
-    said = []
+    acknowledgements = []
     messages = consumer.poll(0.2)
     now = time.time_ns() // 1000
     for message in messages:
         if message.error():
-            say(f"E {message.error()}")
+            print_line(f"E {message.error()}")
             continue
         partition, offset, count = message.partition(), message.offset(), message.delivery_count()
-        say(f"R {partition} {offset} {count} {now} {message.key().decode()}")
+        print_line(f"R {partition} {offset} {count} {now} {message.key().decode()}")
         if offset % 100 == 99:
-            verdict, word = AcknowledgeType.REJECT, "X"
+            ack_type, word = AcknowledgeType.REJECT, "X"
         elif offset % 10 == 7 and count == 1:
-            verdict, word = AcknowledgeType.RELEASE, "L"
+            ack_type, word = AcknowledgeType.RELEASE, "L"
         else:
-            verdict, word = AcknowledgeType.ACCEPT, "K"
-        consumer.acknowledge(message, verdict)
-        said.append((partition, f"{word} {partition} {offset}"))
-    if not said:
+            ack_type, word = AcknowledgeType.ACCEPT, "K"
+        consumer.acknowledge(message, ack_type)
+        acknowledgements.append((partition, f"{word} {partition} {offset}"))
+    if not acknowledgements:
         return
     sent = time.time_ns() // 1000
     outcomes = consumer.commit_sync(10.0)
-    confirmed = {place.partition for place, error in outcomes.items() if error is None}
-    for partition, line in said:
+    confirmed = {tp.partition for tp, error in outcomes.items() if error is None}
+    for partition, line in acknowledgements:
         if partition in confirmed:
-            say(f"{line} {sent}")
-    for place, error in outcomes.items():
+            print_line(f"{line} {sent}")
+    for tp, error in outcomes.items():
         if error is not None:
-            say(f"E {place} {error}")
+            print_line(f"E {tp} {error}")
 
 
 def main():
@@ -64,7 +65,7 @@ def main():
         try:
             work(consumer)
         except KafkaException as error:
-            say(f"E {error}")
+            print_line(f"E {error}")
     consumer.close()
 
 

@@ -1,10 +1,10 @@
-"""Transactions with confluent-kafka that go on through every fault, and the history of them on standard output.
+"""A confluent-kafka transactional workload that runs through faults and prints its history.
 
     transact.py confluent-kafka write BOOTSTRAP NAME NUMBER TOPIC PARTITIONS
     transact.py confluent-kafka copy BOOTSTRAP NAME NUMBER FROM TO GROUP
 
-Both do what the Go program does, and end with standard input. NUMBER is the first value. The lines are those of
-tests/harness/history/transactions.rs.
+Both roles behave like those in tests/clients/go/transact.go and exit when standard input is closed.
+NUMBER is the first record value. See tests/harness/history/transactions.rs for the format.
 """
 
 import faulthandler
@@ -17,28 +17,28 @@ import time
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-from load import Writer, say, value_of
+from load import Writer, print_line, value_of
 
 RECORDS = 8
 PAUSE_S = 0.02
-# One in so many is aborted.
+# On average, one in this many transactions is aborted.
 ABORTS = 4
-# After so many transactions at most a member leaves its group and joins it again.
-STAY = 200
-TIMEOUT_MS = 10000
-# Each call is made again after this time.
-PATIENCE_S = 5
+# A member leaves and rejoins its group after at most this many transactions.
+MAX_TRANSACTIONS_PER_JOIN = 200
+TRANSACTION_TIMEOUT_MS = 10000
+# A call is retried after this timeout.
+TIMEOUT_S = 5
 BACKOFF_S = 0.05
-# A call that has not succeeded in so long never will.
-HANGS_S = 3 * PATIENCE_S
+# A call that takes longer than this is considered hung.
+HANG_TIMEOUT_S = 3 * TIMEOUT_S
 
 
-class Fallen(Exception):
-    """The client cannot go on: another one must."""
+class FatalClientError(Exception):
+    """The client cannot continue and must be recreated."""
 
 
-def persist(call, *arguments):
-    """Makes a call until it is done, or has failed for good."""
+def retry(call, *arguments):
+    """Retries a call until it succeeds or fails with a non-retriable error."""
     while True:
         try:
             return call(*arguments)
@@ -55,75 +55,83 @@ class Transactions:
 
     def connect(self):
         self.producer = Producer({
-            "bootstrap.servers": self.bootstrap, "transactional.id": self.name, "transaction.timeout.ms": TIMEOUT_MS,
-            # So that it finds its group's coordinator again.
+            "bootstrap.servers": self.bootstrap, "transactional.id": self.name, "transaction.timeout.ms": TRANSACTION_TIMEOUT_MS,
+            # With the default strategy, the producer may never rediscover its group coordinator.
             "metadata.recovery.strategy": "none",
             "linger.ms": 1, "retry.backoff.ms": 50, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200,
             **Writer.logs()})
-        persist(self.producer.init_transactions, PATIENCE_S)
+        retry(self.producer.init_transactions, TIMEOUT_S)
 
     def transaction(self, records, group=None, offsets=None):
-        """Sends records (topic, partition, the place of the original) with the offsets of a group; whether it was committed."""
-        # Should there be no next one, the log says where it stands.
-        faulthandler.dump_traceback_later(4 * HANGS_S)
+        """Runs one transaction and returns whether it was committed.
+
+        Each record is (topic, partition, source position). `offsets` are committed for `group`.
+        """
+        # Dump the stack traces if the next transaction does not start in time.
+        faulthandler.dump_traceback_later(4 * HANG_TIMEOUT_S)
         line = {"f": "transaction", "w": self.name, "began": time.monotonic_ns(), "r": []}
         if group:
             line["group"] = group
-        asked = False
+        commit_requested = False
         try:
             self.producer.begin_transaction()
             for topic, partition, origin in records:
                 self.send(line["r"], topic, partition, origin)
-                # A few times in each transaction, however long it is.
+                # Pause about three times per transaction, regardless of its size.
                 if random.randrange(len(records)) < 3:
                     time.sleep(random.random() * PAUSE_S)
             if group:
                 self.send_offsets(line, *offsets)
-            while self.producer.flush(PATIENCE_S) > 0:
+            while self.producer.flush(TIMEOUT_S) > 0:
                 pass
             line["asked"] = time.monotonic_ns()
-            asked = random.randrange(ABORTS) != 0
-            persist(self.producer.commit_transaction if asked else self.producer.abort_transaction, PATIENCE_S)
-            line["outcome"] = "committed" if asked else "aborted"
+            commit_requested = random.randrange(ABORTS) != 0
+            retry(self.producer.commit_transaction if commit_requested else self.producer.abort_transaction, TIMEOUT_S)
+            line["outcome"] = "committed" if commit_requested else "aborted"
         except KafkaException as error:
             line.setdefault("asked", time.monotonic_ns())
-            line["outcome"], line["error"] = "unknown" if asked else "aborted", str(error)
+            line["outcome"], line["error"] = "unknown" if commit_requested else "aborted", str(error)
             self.abort(line, error)
         finally:
             line["ended"] = time.monotonic_ns()
-            say(json.dumps(line, separators=(",", ":")))
+            print_line(json.dumps(line, separators=(",", ":")))
         return line["outcome"] == "committed"
 
     def send_offsets(self, line, offsets, group):
-        """Librdkafka may wait for ever here: for the broker that coordinated the group, when it has itself given that one up."""
-        watch = threading.Timer(HANGS_S, self.replace, [line])
+        """Sends offsets with a watchdog: librdkafka can wait forever for a former group
+        coordinator.
+        """
+        watch = threading.Timer(HANG_TIMEOUT_S, self.replace, [line])
         watch.daemon = True
         watch.start()
         try:
-            persist(self.producer.send_offsets_to_transaction, offsets, group, PATIENCE_S)
+            retry(self.producer.send_offsets_to_transaction, offsets, group, TIMEOUT_S)
         finally:
             watch.cancel()
 
     def replace(self, line):
-        """Goes on as another process with the same name, which ends the transaction. Nobody has asked for its commit."""
-        print(self.name, "hangs and is replaced", file=sys.stderr, flush=True)
+        """Re-executes this process with the same transactional id, which aborts the transaction.
+
+        The outcome is known because no commit was requested.
+        """
+        print(self.name, "is hung; restarting", file=sys.stderr, flush=True)
         line["asked"] = line["ended"] = time.monotonic_ns()
         line["outcome"], line["error"] = "aborted", "a call did not return"
-        say(json.dumps(line, separators=(",", ":")))
+        print_line(json.dumps(line, separators=(",", ":")))
         arguments = sys.argv[:4] + [self.name, str(self.next)] + sys.argv[6:]
         os.execv(sys.executable, [sys.executable, *arguments])
 
     def abort(self, line, error):
-        """Ends a transaction that has failed. That it could be aborted proves that it was not committed."""
+        """Aborts a failed transaction. A successful abort proves that it was not committed."""
         print(self.name, error, file=sys.stderr, flush=True)
         if not error.args[0].txn_requires_abort():
-            raise Fallen
+            raise FatalClientError
         try:
-            persist(self.producer.abort_transaction, PATIENCE_S)
+            retry(self.producer.abort_transaction, TIMEOUT_S)
             line["outcome"] = "aborted"
         except KafkaException as worse:
             print(self.name, worse, file=sys.stderr, flush=True)
-            raise Fallen from worse
+            raise FatalClientError from worse
 
     def send(self, sent, topic, partition, origin):
         record = {"p": f"{topic}/{partition}", "v": self.next}
@@ -153,7 +161,7 @@ class Transactions:
         try:
             self.connect()
             consumer.subscribe([source])
-            left = random.randint(1, STAY)
+            left = random.randint(1, MAX_TRANSACTIONS_PER_JOIN)
             while left > 0 and not self.stopping.is_set():
                 originals = [it for it in consumer.consume(50, 0.1) if is_record(it)]
                 if originals:
@@ -169,14 +177,14 @@ class Transactions:
             records.append((target, it.partition(), origin))
             offsets[it.partition()] = TopicPartition(it.topic(), it.partition(), it.offset() + 1)
         if not self.transaction(records, group, (list(offsets.values()), consumer.consumer_group_metadata())):
-            # What was read is read again.
-            for partition in persist(consumer.committed, consumer.assignment(), PATIENCE_S):
+            # Rewind to the committed offsets.
+            for partition in retry(consumer.committed, consumer.assignment(), TIMEOUT_S):
                 partition.offset = partition.offset if partition.offset >= 0 else OFFSET_BEGINNING
                 consumer.seek(partition)
 
 
 def is_record(message):
-    """Whether it is one, and no error that passes."""
+    """Returns True for a record and False for a transient error. Raises on a fatal error."""
     error = message.error()
     if error is not None and (error.fatal() or error.code() == KafkaError._STATE):
         raise KafkaException(error)
@@ -199,8 +207,8 @@ def main():
                 transactions.write(topics[0], int(topics[1]))
             else:
                 transactions.copy(*topics)
-        except (Fallen, KafkaException) as error:
-            print(name, "begins anew:", repr(error), file=sys.stderr, flush=True)
+        except (FatalClientError, KafkaException) as error:
+            print(name, "recreates its client:", repr(error), file=sys.stderr, flush=True)
 
 
 if __name__ == "__main__":

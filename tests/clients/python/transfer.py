@@ -4,9 +4,10 @@
     transfer.py confluent-kafka read BOOTSTRAP TOPIC
     transfer.py confluent-kafka hold BOOTSTRAP TOPIC TIMEOUT_MS
 
-copy says "C count" after a commit and "A" after every other transaction, which it aborts; it ends when there is nothing left to
-copy, and with an error after any that it gets: whoever runs it starts it again. read says "partition value". hold writes a
-record, says "open", and commits when standard input ends.
+copy aborts every second transaction, and prints "C count" after a commit and "A" after an abort. It
+exits when everything is copied, or on the first error; the test then restarts it. read prints
+"partition value" for each record. hold produces one record, prints "open", and commits when
+standard input is closed.
 """
 
 import os
@@ -14,10 +15,10 @@ import sys
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-PATIENCE_S = 20
+TIMEOUT_S = 20
 
 
-def say(line):
+def print_line(line):
     sys.stdout.write(line.replace("\n", " ") + "\n")
     sys.stdout.flush()
 
@@ -30,7 +31,7 @@ def consumer_of(bootstrap, group):
 
 
 def records_of(messages, ended):
-    """What was read; partitions that have ended are noted."""
+    """Returns the records in `messages`, and tracks the partitions at EOF in `ended`."""
     records = []
     for message in messages:
         if message.error() is None:
@@ -46,14 +47,14 @@ def records_of(messages, ended):
 def copy(bootstrap, name, source, target):
     consumer = consumer_of(bootstrap, name)
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": name, "transaction.timeout.ms": 10000})
-    producer.init_transactions(PATIENCE_S)
-    partitions = len(producer.list_topics(source, PATIENCE_S).topics[source].partitions)
+    producer.init_transactions(TIMEOUT_S)
+    partitions = len(producer.list_topics(source, TIMEOUT_S).topics[source].partitions)
     consumer.subscribe([source])
     ended, rounds = set(), 0
     while True:
         records = records_of(consumer.consume(10, 0.2), ended)
         if not records:
-            # A member that was killed may still hold some of them.
+            # A killed member may still own some partitions.
             if len(ended) == partitions == len(consumer.assignment()):
                 return
             continue
@@ -64,45 +65,45 @@ def copy(bootstrap, name, source, target):
             producer.produce(target, record.value(), partition=record.partition())
             offsets[record.partition()] = record.offset() + 1
         offsets = [TopicPartition(source, index, offset) for index, offset in offsets.items()]
-        producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), PATIENCE_S)
+        producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), TIMEOUT_S)
         if rounds % 2 == 0:
-            producer.abort_transaction(PATIENCE_S)
+            producer.abort_transaction(TIMEOUT_S)
             ended.clear()
-            for partition in consumer.committed(consumer.assignment(), PATIENCE_S):
+            for partition in consumer.committed(consumer.assignment(), TIMEOUT_S):
                 partition.offset = partition.offset if partition.offset >= 0 else OFFSET_BEGINNING
                 consumer.seek(partition)
-            say("A")
+            print_line("A")
         else:
-            producer.commit_transaction(PATIENCE_S)
-            say(f"C {len(records)}")
+            producer.commit_transaction(TIMEOUT_S)
+            print_line(f"C {len(records)}")
 
 
 def read(bootstrap, topic):
     consumer = consumer_of(bootstrap, "reader")
-    partitions = consumer.list_topics(topic, PATIENCE_S).topics[topic].partitions
+    partitions = consumer.list_topics(topic, TIMEOUT_S).topics[topic].partitions
     consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in partitions])
     ended = set()
     while len(ended) < len(partitions):
         for record in records_of(consumer.consume(100, 0.2), ended):
-            say(f"{record.partition()} {record.value().decode()}")
+            print_line(f"{record.partition()} {record.value().decode()}")
 
 
 def hold(bootstrap, topic, timeout_ms):
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "held", "transaction.timeout.ms": int(timeout_ms)})
-    producer.init_transactions(PATIENCE_S)
-    producer.list_topics(topic, PATIENCE_S)
+    producer.init_transactions(TIMEOUT_S)
+    producer.list_topics(topic, TIMEOUT_S)
     producer.begin_transaction()
     producer.produce(topic, b"held")
-    producer.flush(PATIENCE_S)
-    say("open")
+    producer.flush(TIMEOUT_S)
+    print_line("open")
     sys.stdin.read()
-    producer.commit_transaction(PATIENCE_S)
+    producer.commit_transaction(TIMEOUT_S)
 
 
 if __name__ == "__main__":
     try:
         {"copy": copy, "read": read, "hold": hold}[sys.argv[2]](*sys.argv[3:])
     except KafkaException as error:
-        say(f"E {error!r}")
-        # Without a last word to the broker, as a program that falls.
+        print_line(f"E {error!r}")
+        # Exit without closing the clients, to simulate a crash.
         os._exit(1)

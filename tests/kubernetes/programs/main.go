@@ -1,4 +1,4 @@
-// All of Kubernetes in one program, which does what the name says by which it is called.
+// A multi-call binary with all Kubernetes components. The name it is invoked by selects one.
 package main
 
 import (
@@ -41,7 +41,7 @@ func main() {
 		}
 		return
 	default:
-		fmt.Fprintln(os.Stderr, "what is", name)
+		fmt.Fprintln(os.Stderr, "unknown component:", name)
 		os.Exit(2)
 	}
 	os.Exit(cli.Run(command))

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Kafka Connect's connector for files: the newest that was published. Its worker is that of the whole Kafka; classes that are
-     no longer there the connector brings along. -->
+<!-- The newest published Kafka Connect file connector. The worker comes from ../kafka; the
+     connector bundles the classes that newer Kafka versions have removed. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>corelog</groupId>
@@ -33,7 +33,7 @@
         </exclusion>
       </exclusions>
     </dependency>
-    <!-- What the worker has to say. -->
+    <!-- The logging backend for the worker. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>

@@ -19,8 +19,9 @@ import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 /**
  * Writes the numbers below COUNT with Apache Flink, exactly once: Numbers BOOTSTRAP TOPIC COUNT CHECKPOINTS NAMING.
  *
- * <p>It goes on from the newest checkpoint that it finds in the directory CHECKPOINTS, and ends when all is written. NAMING is how
- * the sink names its transactions, INCREMENTING or POOLING, and thereby how it finds those that it has left open.
+ * <p>Resumes from the newest checkpoint in the directory CHECKPOINTS and exits when all numbers are
+ * written. NAMING is the sink's transaction naming strategy, INCREMENTING or POOLING, which
+ * determines how it finds the transactions that it left open.
  */
 public final class Numbers {
     private static final int PER_SECOND = 2_000;
@@ -44,7 +45,7 @@ public final class Numbers {
                 .setDeliveryGuarantee(DeliveryGuarantee.EXACTLY_ONCE)
                 .setTransactionalIdPrefix(arguments[1])
                 .setTransactionNamingStrategy(TransactionNamingStrategy.valueOf(arguments[4]))
-                // As long as a broker allows: nobody but Flink ends a transaction that it has left.
+                // The broker's maximum, so that only Flink ends the transactions that it left open.
                 .setProperty("transaction.timeout.ms", "900000")
                 .setRecordSerializer(KafkaRecordSerializationSchema.<String>builder()
                         .setTopic(arguments[1])
@@ -55,7 +56,9 @@ public final class Numbers {
         environment.execute();
     }
 
-    /** Below a directory for each run each checkpoint has one; it is whole when it has a file _metadata. */
+    /**
+     * Finds the newest complete checkpoint, which is a directory JOB/chk-N with a _metadata file.
+     */
     private static Optional<Path> newest(Path checkpoints) throws IOException {
         try (Stream<Path> files = Files.find(checkpoints, 3, (path, about) -> path.endsWith("_metadata"))) {
             return files.map(Path::getParent).max(Comparator.comparingInt(Numbers::number));

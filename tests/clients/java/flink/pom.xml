@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Apache Flink and its connector for Kafka, with the client that the connector wants. -->
+<!-- Apache Flink and its Kafka connector, with the client version that the connector requires. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>corelog</groupId>
@@ -35,7 +35,7 @@
       <artifactId>flink-clients</artifactId>
       <version>${flink.version}</version>
     </dependency>
-    <!-- What it has to say. -->
+    <!-- The logging backend. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The newest Kafka that was published whole: command-line tools, and the broker that serves as reference. -->
+<!-- The newest complete Kafka release: the command-line tools and the reference broker. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>corelog</groupId>

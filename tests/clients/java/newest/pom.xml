@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The newest Java client, and Kafka Streams on top of it; they may be newer than the newest whole Kafka. -->
+<!-- The newest Java client and Kafka Streams, which may be newer than the release in ../kafka. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>corelog</groupId>

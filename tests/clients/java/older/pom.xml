@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The last Java client from before KIP-890: it has one epoch for all transactions. -->
+<!-- The last Java client before KIP-890. It does not bump the epoch after each transaction. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>corelog</groupId>

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A franz-go producer does not write to a topic that was deleted and made anew while it lived.
+# A franz-go producer does not write to a topic that was deleted and recreated while it lived.
 #
 # Versions: franz-go 1.22.4, its kadm 1.20.1, Apache Kafka 4.4.0.
 # Expected: the producer asks for metadata after UNKNOWN_TOPIC_ID, learns the new topic's id and goes on; at the latest after the
@@ -9,8 +9,8 @@
 #   new instance). Only a restart helps, or PurgeTopicsFromClient.
 # Seen:
 #   before: written
-#   made anew, first record: UNKNOWN_TOPIC_ID
-#   made anew, 8 s later: UNKNOWN_TOPIC_ID
+#   recreated, first record: UNKNOWN_TOPIC_ID
+#   recreated, 8 s later: UNKNOWN_TOPIC_ID
 #   after PurgeTopicsFromClient: written
 set -u
 if [ "${1:-}" != limited ]; then # runs itself under a time limit, and ends it when interrupted
@@ -107,9 +107,9 @@ func main() {
 	_, err := admin.DeleteTopic(ctx, "orders")
 	must(err)
 	create()
-	write("made anew, first record")
+	write("recreated, first record")
 	time.Sleep(8 * time.Second)
-	write("made anew, 8 s later")
+	write("recreated, 8 s later")
 	producer.PurgeTopicsFromClient("orders")
 	write("after PurgeTopicsFromClient")
 }
@@ -119,8 +119,8 @@ END
 } > "$work/log" 2>&1 || unable "Go"
 seen=$(./program "127.0.0.1:$port" 2>> "$work/log") || unable "the program"
 described='before: written
-made anew, first record: UNKNOWN_TOPIC_ID
-made anew, 8 s later: UNKNOWN_TOPIC_ID
+recreated, first record: UNKNOWN_TOPIC_ID
+recreated, 8 s later: UNKNOWN_TOPIC_ID
 after PurgeTopicsFromClient: written'
 echo "$seen"
 [ "$seen" = "$described" ] && { echo "It is still so."; exit 0; }
