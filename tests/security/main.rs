@@ -62,14 +62,14 @@ fn say(line: &str) {
 
 fn clients(only: &[String]) -> Vec<Program> {
     let mut clients = vec![
-        Program::java("java", "Logins", &[]),
-        Program::python("confluent-kafka", "logins.py"),
-        Program::python("kafka-python", "logins.py"),
-        Program::python("kcat", "logins.py"),
+        Program::java("java", "Authentication", &[]),
+        Program::python("confluent-kafka", "authentication.py"),
+        Program::python("kafka-python", "authentication.py"),
+        Program::python("kcat", "authentication.py"),
         Program::go("franz-go", "logins"),
         Program::go("sarama", "logins"),
         Program::go("sarama-sasl-v0", "logins"),
-        Program::node("kafkajs", "kafkajs_logins.js"),
+        Program::node("kafkajs", "kafkajs_authentication.js"),
     ];
     clients.retain(|client| only.is_empty() || only.iter().any(|name| name == client.name));
     clients

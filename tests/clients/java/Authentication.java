@@ -23,7 +23,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * Authentication tests for the Java client. Each line on standard input is a JSON object with an
  * address and credentials. The client produces one record and prints "ok" or "E reason".
  */
-public final class Logins {
+public final class Authentication {
     private static final int TIMEOUT_MS = 12_000;
 
     /** Supplies the task's OAUTHBEARER token. */
@@ -114,5 +114,5 @@ public final class Logins {
         return task.path(name).asText();
     }
 
-    private Logins() {}
+    private Authentication() {}
 }
