@@ -1,17 +1,18 @@
 """Starts the two brokers under comparison, each with a JVM that runs Kafka's tools."""
 
-import os
 import re
 import signal
 import socket
 import subprocess
+import sys
 import threading
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent.parent
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-CORELOG = os.environ.get("CORELOG_BIN", str(TARGET / "release/corelog"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "bench"))
+
+from launcher import TARGET, Node, find_binary, free_port
+
 JAVA = TARGET / "tools/java"
 SMALL_JVM = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 # A cluster id must be the base64 form of 16 bytes; any will do.
@@ -33,25 +34,6 @@ SETTINGS = {
 SUPER_USER = "User:ANONYMOUS"
 
 
-def free_port():
-    """Returns an unused five-digit port below the ephemeral range."""
-    for port in range(12_000 + os.getpid() * 7 % 9_000, 32_000):
-        if port in free_port.given:
-            continue
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        free_port.given.add(port)
-        return port
-    raise SystemExit("no free port")
-
-
-free_port.given = set()
-
-
 class Broker:
     """A broker on loopback with its own directory, and the JVM that runs the tools against it."""
 
@@ -64,11 +46,15 @@ class Broker:
         self.processes, self.stopped = [], False
 
     def spawn(self, command, log, **pipes):
-        if self.stopped:
-            raise SystemExit(f"{self.name} is stopped")
         with open(self.work / log, "ab") as errors:
-            process = subprocess.Popen(command, stderr=errors, cwd=self.work, **pipes)
+            return self.track(subprocess.Popen(command, stderr=errors, cwd=self.work, **pipes))
+
+    def track(self, process):
+        """Registers a process for `stop`, which another thread may already have called."""
         self.processes.append(process)
+        if self.stopped:
+            self.stop()
+            raise SystemExit(f"{self.name} is stopped")
         return process
 
     def serves(self):
@@ -152,12 +138,18 @@ class Kafka(Broker):
 
 
 class Corelog(Broker):
+    def __init__(self, name, work):
+        super().__init__(name, work)
+        self.binary = find_binary("release")
+
     def launch(self):
         config = self.work / "corelog.toml"
         lines = [f'"{name}" = {value}\n' for name, value in SETTINGS.items()]
         authorization = f'authorization = "acl"\nsuper-users = ["{SUPER_USER}"]\n'
         config.write_text(authorization + "[defaults]\n" + "".join(lines))
-        return self.spawn(
-            [CORELOG, "dev", "--dir", str(self.data), "--kafka", self.bootstrap, "--native", f"127.0.0.1:{self.second}",
-             "--admin", f"127.0.0.1:{self.third}", "--shards", "2", "--memory", "64MiB", "--config", str(config)],
-            "broker.log", stdout=subprocess.DEVNULL)
+        arguments = ["dev", "--dir", str(self.data), "--config", str(config), "--kafka", self.bootstrap,
+                     "--native", f"127.0.0.1:{self.second}", "--admin", f"127.0.0.1:{self.third}",
+                     "--shards", "2", "--memory", "64MiB"]
+        node = Node(self.binary, arguments, self.work / "broker.log")
+        node.start()
+        return self.track(node.process)

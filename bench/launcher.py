@@ -1,0 +1,156 @@
+"""Starts Corelog processes for the benchmarks and tests/tools, and reads their resource usage.
+
+Failures raise SystemExit with a message, which ends the calling script.
+"""
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+ANY_PORT = "127.0.0.1:0"
+STOP_TIMEOUT_SECONDS = 60
+
+_allocated_ports = set()
+
+
+def find_binary(profile):
+    """Returns the absolute path of $CORELOG_BIN, or of the binary built with this Cargo profile."""
+    binary = os.environ.get("CORELOG_BIN", str(TARGET / profile / "corelog"))
+    found = shutil.which(binary)
+    if found is None:
+        sys.exit(f"{binary} does not exist; run cargo build --profile {profile} --package cli")
+    return os.path.abspath(found)
+
+
+def free_port():
+    """Returns an unused five-digit loopback port, a different one on each call.
+
+    The port is below the ephemeral range, so that no outgoing connection takes it before the
+    server binds it.
+    """
+    for port in range(12_000 + os.getpid() * 7 % 9_000, 32_000):
+        if port in _allocated_ports:
+            continue
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+        _allocated_ports.add(port)
+        return port
+    sys.exit("no free port")
+
+
+def run_cli(binary, bootstrap, *arguments, check=True):
+    """Runs a CLI command and returns its standard output. A failure exits unless `check` is off."""
+    command = [binary, *arguments, "--bootstrap", bootstrap]
+    done = subprocess.run(command, capture_output=True, text=True)
+    if check and done.returncode != 0:
+        sys.exit(f"corelog {' '.join(arguments)}: {done.stderr.strip()}")
+    return done.stdout
+
+
+class Node:
+    """A broker or coordinator process that appends its stderr to `log`. It can be restarted."""
+
+    def __init__(self, binary, arguments, log):
+        self.binary, self.arguments, self.log = binary, arguments, log
+        self.process = None
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.stop()
+
+    def start(self):
+        """Starts the process without waiting, because the nodes of a cluster need each other."""
+        with self.log.open("ab") as log:
+            self.started = time.monotonic()
+            self.process = subprocess.Popen(
+                [self.binary, *self.arguments], stdout=subprocess.PIPE, stderr=log, text=True)
+        self.pid = self.process.pid
+
+    def await_ready(self):
+        """Waits for the ready line, and sets `ready_line` and `ready_seconds`."""
+        self.ready_line = self.process.stdout.readline().strip()
+        self.ready_seconds = time.monotonic() - self.started
+        if not self.ready_line.startswith("ready"):
+            self.kill()
+            log = self.log.read_text(errors="replace")[-3000:]
+            sys.exit(f"corelog {self.arguments[0]} did not start; {self.log} ends with:\n{log}")
+
+    def ready_field(self, name):
+        """Returns a field of the ready line, such as the "kafka" address or the "io" backend."""
+        return re.search(rf"\b{name} ([^,\s]+)", self.ready_line)[1]
+
+    def stop(self):
+        """Sends SIGTERM and waits. Kills a process that does not shut down in time."""
+        if self.process is not None:
+            self.process.terminate()
+            try:
+                self.process.wait(STOP_TIMEOUT_SECONDS)
+            except subprocess.TimeoutExpired:
+                print(f"process {self.pid} did not shut down; killing it", file=sys.stderr)
+                self.kill()
+
+    def kill(self):
+        """Sends SIGKILL and waits."""
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+    def cpu_seconds(self):
+        """Returns the user plus system CPU time since the start."""
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def written_bytes(self):
+        """Returns the bytes sent to storage devices since the start."""
+        return self._proc_field("io", "write_bytes")
+
+    def resident_mib(self):
+        return self._proc_field("status", "VmRSS") / 1024
+
+    def peak_resident_mib(self):
+        return self._proc_field("status", "VmHWM") / 1024
+
+    def reset_peak_resident(self):
+        Path(f"/proc/{self.pid}/clear_refs").write_text("5")
+
+    def _proc_field(self, file, name):
+        text = Path(f"/proc/{self.pid}/{file}").read_text()
+        return int(re.search(rf"^{name}:\s+(\d+)", text, re.M)[1])
+
+
+class DevBroker(Node):
+    """A running `corelog dev` broker on ephemeral ports, with its files in the directory `work`.
+
+    `flags` are additional arguments and `settings` is the text of the configuration file. `work`
+    is emptied first unless `fresh` is off.
+    """
+
+    def __init__(self, binary, work, flags, settings="", fresh=True):
+        if fresh:
+            shutil.rmtree(work, ignore_errors=True)
+        work.mkdir(parents=True, exist_ok=True)
+        config = work / "corelog.toml"
+        config.write_text(settings)
+        arguments = ["dev", "--config", str(config), "--dir", str(work / "data"), *flags]
+        arguments += ["--kafka", ANY_PORT, "--native", ANY_PORT, "--admin", ANY_PORT]
+        super().__init__(binary, arguments, work / "log")
+        self.start()
+        self.await_ready()
+        self.kafka, self.admin = self.ready_field("kafka"), self.ready_field("admin")
+
+    def run(self, *arguments, check=True):
+        """Runs a CLI command against this broker; see `run_cli`."""
+        return run_cli(self.binary, self.kafka, *arguments, check=check)
