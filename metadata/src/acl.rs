@@ -14,7 +14,7 @@ mod filter;
 mod host;
 
 pub use filter::{AclFilter, PatternFilter};
-pub(in crate::metadata) use host::AddressRange;
+pub use host::AddressRange;
 
 /// Names every resource of a kind, every host, and after `User:` every user.
 pub const ANY: &str = "*";

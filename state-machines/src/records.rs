@@ -1,7 +1,7 @@
 //! The records that a state machine writes to its internal topic.
 
-use protocol::kafka::group_log::GroupKey;
 use protocol::TopicId;
+use protocol::kafka::group_log::GroupKey;
 use protocol::wire::EncodeError;
 
 /// The record header with the id of the topic that a record's key names. Kafka's value format has

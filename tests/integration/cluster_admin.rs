@@ -29,8 +29,10 @@ fn followers_describe_their_producers() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let response = Client::connect(ports[0]).ask(Api::CreateTopics, 7, &request);
-    assert_eq!(response.read::<CreateTopicsResponse<'_>>().topics[0].error_code, ErrorCode::None);
+    until("both brokers are registered and the topic is created", || {
+        let response = Client::connect(ports[0]).ask(Api::CreateTopics, 7, &request);
+        response.read::<CreateTopicsResponse<'_>>().topics[0].error_code == ErrorCode::None
+    });
     let producer = (ProducerId::new(7).unwrap(), ProducerEpoch::new(0).unwrap());
     let records = idempotent(producer, 0, &[now_ms(); 3]);
     let accepts =

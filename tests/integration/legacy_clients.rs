@@ -71,11 +71,17 @@ fn free_port(fixture: &Fixture) -> u16 {
     place::free_port(&mut Seeded::new(fixture.plan.kafka.into())).unwrap()
 }
 
-fn http_get(port: u16, path: &str) -> Option<String> {
+/// Sends `request` and reads until the server closes the connection.
+fn exchange(port: u16, request: &str) -> Option<String> {
     let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    write!(stream, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
+    stream.write_all(request.as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;
+    Some(response)
+}
+
+fn http_get(port: u16, path: &str) -> Option<String> {
+    let response = exchange(port, &format!("GET {path} HTTP/1.0\r\n\r\n"))?;
     Some(response.split_once("\r\n\r\n")?.1.to_owned())
 }
 
@@ -120,7 +126,8 @@ fn burrow_reports_lag() {
     let mut zookeeper = Daemon::start(&mut java, dir.join("zookeeper.log"));
     fixture.topic("t", &[]);
     run_sarama(&sarama, &fixture);
-    zookeeper.wait_for(|| TcpStream::connect(("127.0.0.1", zookeeper_port)).ok());
+    // ZooKeeper listens before it serves.
+    zookeeper.wait_for(|| exchange(zookeeper_port, "srvr").filter(|it| it.contains("Mode:")));
 
     let config = format!(
         r#"
@@ -202,8 +209,9 @@ fn the_lua_client_of_nginx_produces() {
     command.env("LD_LIBRARY_PATH", std::env::join_paths(libraries).unwrap());
     command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
     let mut nginx = Daemon::start(&mut command, dir.join("nginx.log"));
-    assert_eq!(nginx.wait_for(|| http_get(port, "/first")), "0");
-    assert_eq!(nginx.wait_for(|| http_get(port, "/second")), "1");
+    // The client returns the offset after its record.
+    assert_eq!(nginx.wait_for(|| http_get(port, "/first")), "1");
+    assert_eq!(nginx.wait_for(|| http_get(port, "/second")), "2");
     let values = tests::batch::values(&wire.fetch("t", 0, 0).unwrap().2).unwrap();
     assert_eq!(values, [(0, b"/first".to_vec()), (1, b"/second".to_vec())]);
     drop(nginx);

@@ -385,7 +385,11 @@ impl Connection {
 
     /// Whether to log a line about `key`: true once per `interval` in the whole broker.
     pub(crate) fn may_log(&self, key: impl Hash, interval: Duration) -> bool {
-        self.shard.registry.census.log_limiter.allows(key, self.shard.world.now(), interval)
+        self.shard.network.connections.census.log_limiter.allows(
+            key,
+            self.shard.world.now(),
+            interval,
+        )
     }
 
     fn owe(&self, pending: Pending, stage: Stage, arrived: Nanos) {

@@ -14,8 +14,8 @@ pub(crate) fn sample(shard: &Shard) {
     let producers = usize::try_from(shard.store.stats().producers).unwrap_or(usize::MAX);
     let [_, _, sessions] = shard.shares.counts();
     for (limit, used, max) in [
-        (Limit::Connections, shard.registry.broker_connections(), connections_max),
-        (Limit::WaitingFetches, shard.waiting_fetches.get(), config.waiting_fetches_max),
+        (Limit::Connections, shard.network.connections.broker_connections(), connections_max),
+        (Limit::WaitingFetches, shard.reads.waiting_fetches.get(), config.waiting_fetches_max),
         (Limit::Partitions, shard.partition_count(), config.partitions_max),
         (Limit::Producers, producers, config.producers_max),
         (Limit::Groups, groups, config.groups_max),
@@ -32,12 +32,13 @@ pub(crate) fn sample(shard: &Shard) {
     if producers >= config.producers_max {
         limits::reached(shard, Limit::Producers);
     }
-    if shard.waiting_fetches.get() >= config.waiting_fetches_max {
+    if shard.reads.waiting_fetches.get() >= config.waiting_fetches_max {
         limits::reached(shard, Limit::WaitingFetches);
     }
-    for (limit, memory) in
-        [(Limit::RequestMemory, &shard.request_memory), (Limit::FetchMemory, &shard.fetch_memory)]
-    {
+    for (limit, memory) in [
+        (Limit::RequestMemory, &shard.network.request_memory),
+        (Limit::FetchMemory, &shard.reads.fetch_memory),
+    ] {
         limits::record(shard, limit, memory.total() - memory.free(), memory.total());
         // Acquiring nothing fails only while others wait.
         if memory.try_acquire(0).is_none() {

@@ -106,7 +106,7 @@ fn ratio(used: u64, max: u64) -> f64 {
 }
 
 fn state(shard: &Shard, limit: Limit) -> (&Usage, &SharedUsage) {
-    (&shard.metrics.limits.0[limit as usize], &shard.budgets.limits.0[limit as usize])
+    (&shard.metrics.limits.0[limit as usize], &shard.network.budgets.limits.0[limit as usize])
 }
 
 /// Records the current usage of a limit, and warns when it rises to 80 %.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// The addresses that begin with the same bits. A single address is a range of one.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::metadata) struct AddressRange {
+pub struct AddressRange {
     network: IpAddr,
     /// How many trailing bits may differ from `network`.
     host_bits: u32,
@@ -12,7 +12,7 @@ pub(in crate::metadata) struct AddressRange {
 
 impl AddressRange {
     /// Parses `ADDRESS` or `ADDRESS/PREFIX_LENGTH`. Bits after the prefix are ignored, as in Kafka.
-    pub(in crate::metadata) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let Some((address, prefix)) = text.split_once('/') else {
             return Some(Self {
                 network: text.parse::<IpAddr>().ok()?.to_canonical(),

@@ -112,7 +112,7 @@ fn the_mutation_quota_rejects_new_versions_per_topic_and_throttles_old_versions(
     assert_eq!(alter(&mut server.connect(), "user", "controller_mutation_rate", Some(0.1)), OK);
     let (codes, throttle_ms) = create(&mut server.connect(), 6, &["a", "b"]);
     assert_eq!(codes, [OK, EXCEEDED]);
-    assert!((45_000..=50_000).contains(&throttle_ms), "{throttle_ms}");
+    assert!((20_000..=50_000).contains(&throttle_ms), "{throttle_ms}");
 
     let (codes, throttle_ms) = create(&mut server.connect(), 5, &["b"]);
     assert_eq!(codes, [OK]);

@@ -148,7 +148,7 @@ async fn await_acknowledgements(
     };
     drop(loan);
     written.await;
-    Some(shard.fetch_memory.acquire(bytes).await)
+    Some(shard.reads.fetch_memory.acquire(bytes).await)
 }
 
 async fn away(

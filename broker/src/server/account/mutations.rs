@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
 use protocol::ErrorCode;
-use protocol::metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
 
 use super::Account;
 use crate::controller::decide::carry_out;

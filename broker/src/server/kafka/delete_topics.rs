@@ -1,10 +1,10 @@
 //! DeleteTopics (key 20), versions 0 to 6: delete topics, by name or from version 6 on by id.
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::{DeleteTopic, Mode};
 use protocol::kafka::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use metadata::acl::{CLUSTER, Operation, ResourceType};
-use metadata::control::{DeleteTopic, Mode};
 use protocol::{ErrorCode, TopicId};
 
 use super::{Broken, Request};

@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
+use metadata::Image;
+use metadata::acl::Operation;
+use metadata::config::{Described, Source};
+use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use metadata::Image;
-use metadata::acl::Operation;
-use metadata::config::{Described, Source};
-use metadata::control::Refusal;
 
 use super::{Broken, Request};
 use crate::controller::configs::{self, resource};

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use metadata::acl::Operation;
 use protocol::kafka::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use metadata::acl::Operation;
 use protocol::{ErrorCode, TopicPartition};
 
 use super::{Broken, Request};

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use metadata::Topic;
 use metadata::acl::{Operation, ResourceType};
-use bytes::Bytes;
 use protocol::batch::compress::output_limit;
 use protocol::batch::{Attributes, BatchHeader, legacy};
 use protocol::kafka::produce::walk::{ProduceWalk, TopicWalk};

@@ -3,12 +3,12 @@
 //! A coordinator has no registration apart from its membership in the quorum, so RemoveRaftVoter
 //! also unregisters it. As in Kafka, this request never changes the set of voters.
 
+use metadata::acl::{CLUSTER, Operation, ResourceType};
+use metadata::control::Refusal;
 use protocol::ErrorCode;
 use protocol::kafka::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
 };
-use protocol::metadata::acl::{CLUSTER, Operation, ResourceType};
-use protocol::metadata::control::Refusal;
 
 use super::{Broken, Request};
 use crate::cluster::quorum::{self, Change};

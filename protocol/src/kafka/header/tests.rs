@@ -10,7 +10,8 @@ use crate::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::kafka::metadata::MetadataRequest;
 
 /// Newer than the oracle; that their versions are Kafka's, `definitions` shows.
-const NEWER: [Api; 2] = [Api::StreamsGroupHeartbeat, Api::StreamsGroupDescribe];
+const NEWER: [Api; 3] =
+    [Api::StreamsGroupHeartbeat, Api::StreamsGroupDescribe, Api::UnregisterController];
 
 /// The APIs that the oracle knows, with its name for them.
 fn known() -> impl Iterator<Item = (Api, theirs::ApiKey)> {
