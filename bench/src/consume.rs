@@ -1,4 +1,4 @@
-//! Consumers: each reads its share of the partitions, one fetch after the other.
+//! Consumer tasks. Each reads its assigned partitions with one fetch in flight.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -18,36 +18,36 @@ use crate::template::due_of;
 use crate::wire::{self, Line};
 use crate::{BenchError, ConsumePlan};
 
-/// Bytes of a batch before its length field ends.
+/// Offset of the end of the length field in a batch header.
 const LENGTH_ENDS_AT: usize = 12;
 
-/// Where one partition's reading stands.
+/// The fetch position of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) partition: u32,
     pub(crate) next: i64,
-    /// Reading stops here; `i64::MAX` to follow for ever.
+    /// The offset at which reading stops, or `i64::MAX` to keep tailing.
     pub(crate) end: i64,
 }
 
-/// What all consumers share.
+/// State shared by all consumers.
 pub(crate) struct Consumers {
     pub(crate) plan: Rc<ConsumePlan>,
     pub(crate) dialect: Dialect,
     pub(crate) round: Rc<Round>,
     pub(crate) stream: Stream,
     pub(crate) world: World,
-    /// Marks the records of this run, if they carry when they were due.
+    /// The ID that marks this run's records, if they carry their scheduled send time.
     pub(crate) run: Option<u64>,
-    /// Stamped records seen.
+    /// Number of timestamped records consumed.
     pub(crate) seen: Cell<u64>,
-    /// Some more were seen.
+    /// Notified when `seen` may have increased.
     pub(crate) progress: Notify,
-    /// Nobody needs them any more.
+    /// Set to stop the consumers.
     pub(crate) is_over: Cell<bool>,
 }
 
-/// Starts to read `positions` by one connection.
+/// Spawns a task that consumes `positions` over one connection.
 pub(crate) fn start(
     consumers: &Rc<Consumers>,
     (addr, line): (SocketAddr, Line),
@@ -85,7 +85,7 @@ async fn read_all(
         line.sender.send_all(&request).await?;
         let answer = line.frames.next().await?;
         take(shared, &answer.bytes, asked, &mut positions)?;
-        // The next request names another partition first, so that every one gets its share of a full answer.
+        // Rotate the partitions so that each gets a fair share of size-limited responses.
         positions.rotate_left(1);
     }
     Ok(())
@@ -102,7 +102,7 @@ fn take(
     let (mut records, mut bytes, mut seen) = (0, 0, 0);
     let mut place = 0;
     wire::read_fetched(shared.dialect, answer, |partition, mut data| {
-        // Answers mostly keep the order of the request.
+        // Responses usually list partitions in request order.
         let mine = (place..positions.len()).chain(0..place);
         let Some(found) = mine.into_iter().find(|at| positions[*at].partition == partition) else {
             return Ok(());
@@ -136,18 +136,18 @@ fn take(
     Ok(())
 }
 
-/// The first whole batch and what follows it.
+/// Splits off the first complete batch.
 fn split_batch(data: &[u8]) -> Option<(&[u8], &[u8])> {
     let header = BatchHeader::peek(data)?;
     let bytes = usize::try_from(header.length()).ok()?.checked_add(LENGTH_ENDS_AT)?;
     (bytes >= HEADER_BYTES).then(|| data.split_at_checked(bytes)).flatten()
 }
 
-/// When the records of a batch that belong to the run were due.
+/// The scheduled send times of the batch's records that belong to `run`.
 fn dues(header: &BatchHeader, packed: &[u8], run: u64) -> Result<Vec<Nanos>, BenchError> {
     let unreadable = |error: String| BenchError::Answer(error);
     let codec = Compression::from_id(header.attributes().0 & Attributes::COMPRESSION)
-        .ok_or_else(|| unreadable("an unknown compression".to_owned()))?;
+        .ok_or_else(|| unreadable("unknown compression codec".to_owned()))?;
     let unpacked;
     let records = match codec {
         Compression::None => packed,

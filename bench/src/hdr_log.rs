@@ -1,4 +1,4 @@
-//! Latencies second by second, for the tools that read HdrHistogram's logs.
+//! Per-second latency histograms in HdrHistogram's interval log format.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -7,8 +7,8 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
-/// A log in HdrHistogram's own format (V2, compressed), an interval a second and kind of latency, which is its tag.
-/// All values are in nanoseconds.
+/// An HdrHistogram interval log (V2, compressed) with one interval per second for each kind of
+/// latency, which is used as the tag. Values are in nanoseconds.
 pub struct HdrLog {
     out: Box<dyn Write>,
     serializer: V2DeflateSerializer,
@@ -21,12 +21,13 @@ impl std::fmt::Debug for HdrLog {
 }
 
 impl HdrLog {
-    /// A log that has not begun.
+    /// Creates a log that writes to `out`. Nothing is written until the run starts.
     pub fn new(out: Box<dyn Write>) -> Self {
         Self { out, serializer: V2DeflateSerializer::new() }
     }
 
-    /// Begins it at the moment from which intervals count, in milliseconds since 1970.
+    /// Writes the header. `started_ms` is the base time of the intervals, in milliseconds since the
+    /// Unix epoch.
     pub(crate) fn begin(&mut self, started_ms: i64) -> io::Result<()> {
         let (out, started) = (&mut self.out, started_ms as f64 / 1e3);
         writeln!(out, "#[Logged with corelog bench {}]", env!("CARGO_PKG_VERSION"))?;
@@ -37,7 +38,7 @@ impl HdrLog {
         writeln!(out, "\"{}\",\"Interval_Compressed_Histogram\"", columns.join("\",\""))
     }
 
-    /// Writes what came in `span` from `at` on.
+    /// Writes the histogram for the interval that starts at `at` and lasts `span`.
     pub(crate) fn write(
         &mut self,
         name: &'static str,

@@ -1,17 +1,18 @@
-//! Load from outside, never from within.
+//! An external load generator for Kafka-compatible brokers.
 //!
-//! A load generator that does as little work per record as a client can do, so that what is measured is the broker.
-//! Records are due at times that are fixed before the run begins, and latency counts from then, not from when a record
-//! could be sent: a stalled broker cannot hide its stall (coordinated omission).
+//! It does as little work per record as possible, so that the broker is what gets measured. Send
+//! times are scheduled before the run starts, and latency is measured from the scheduled time
+//! rather than the actual send, so a broker stall cannot be hidden (coordinated omission).
 //!
 //! ```text
-//! packer    which record is due when, and in which batch it goes (pure)
-//! template  batches as slices of a few that were built once; patched where records carry times or keys
-//! wire      both dialects, without copying record bytes
-//! produce, consume   the tasks          stage, run   a run from its first connection to its last answer
-//! transactions   producers that write in transactions, by the client library
-//! recorder  latencies and counts        the crate `usage`  what the operating system says
-//! report, hdr_log, svg   what was measured: a row and a table, an HdrHistogram log, a picture
+//! packer        schedules records and assigns them to batches (pure)
+//! template      prebuilt batches, patched where records carry timestamps or keys
+//! wire          the Kafka and native protocols, without copying record bytes
+//! produce, consume   the producer and consumer tasks
+//! stage, run    a run, from the first connection to the last response
+//! transactions  transactional producers, built on the client library
+//! recorder      latencies and counts (the `usage` crate reads OS statistics)
+//! report, hdr_log, svg   output: a JSON row and a table, an HdrHistogram log, a chart
 //! ```
 
 mod consume;
@@ -38,34 +39,34 @@ pub use recorder::{Point, Stream};
 pub use report::{Outcome, Row};
 pub use run::{Progress, Watch, run};
 
-/// Why a measurement could not be made.
+/// An error that prevents a measurement.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// The connection failed.
+    /// A connection to a broker failed.
     #[error("connection to {addr}: {error}")]
     Connection { addr: std::net::SocketAddr, error: std::io::Error },
-    /// The broker answered with something else than asked.
-    #[error("the broker's answer cannot be read: {0}")]
+    /// The broker's response is malformed or does not match the request.
+    #[error("invalid response from the broker: {0}")]
     Answer(String),
-    /// The plan makes no sense.
+    /// The benchmark parameters are invalid.
     #[error("{0}")]
     Plan(String),
-    /// The broker refused.
-    #[error("the broker answered {code} to {what}")]
+    /// The broker returned an error code.
+    #[error("the broker returned {code} for {what}")]
     Refused { what: &'static str, code: protocol::ErrorCode },
-    /// The cluster could not be reached, or refused.
+    /// The cluster is unreachable or rejected a request.
     #[error(transparent)]
     Cluster(#[from] client::ClientError),
-    /// A record of a transaction was not accepted.
+    /// A transactional record was rejected.
     #[error(transparent)]
     Send(#[from] client::SendError),
-    /// A transaction could not be begun or committed.
+    /// A transaction could not be started or committed.
     #[error(transparent)]
     Transaction(#[from] client::TransactionError),
-    /// The broker's process cannot be looked at.
+    /// The resource usage of the broker's process cannot be read.
     #[error("process {pid}: {error}")]
     Process { pid: u32, error: std::io::Error },
-    /// The machine lacks something.
+    /// A local I/O or operating system error.
     #[error(transparent)]
     Machine(#[from] std::io::Error),
 }

@@ -1,9 +1,10 @@
-//! Which record is due when, and in which batch it goes: a pure machine that is told the time.
+//! Schedules records and assigns them to batches. A pure state machine: the caller supplies the
+//! time.
 //!
-//! At a fixed rate the time of every record is decided before the run begins: the n-th is due at `start + n / rate`,
-//! whatever became of those before it. A client that cannot send does not make them due later, so a broker that stalls
-//! is measured by every record that would have been sent meanwhile (no coordinated omission). At full speed a record
-//! is due when there is room for it.
+//! At a fixed rate, the n-th record is due at `start + n / rate`, regardless of what happened to
+//! earlier records. The schedule does not slip when the client cannot send, so a broker stall
+//! affects the latency of every record due during it (no coordinated omission). At full speed, a
+//! record is due as soon as there is capacity for it.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -14,17 +15,19 @@ use runtime::Nanos;
 use crate::payload::Keys;
 use crate::template::{Draft, Wait};
 
-/// When records are due.
+/// The schedule on which records are due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// As soon as there is room.
+    /// As soon as there is capacity.
     Full,
-    /// Every `of`-th record of `rate` a second, from the `number`-th on.
+    /// A total of `rate` records per second, shared by `of` producers; this one is producer
+    /// `number`.
     Fixed { rate: u64, number: u32, of: u32 },
 }
 
 impl Pace {
-    /// When a producer's record of this number is due in a run that begins at `start`; `None` at full speed.
+    /// The due time of this producer's `count`-th record in a run that begins at `start`, or `None`
+    /// at full speed.
     pub(crate) fn due(self, start: Nanos, count: u64) -> Option<Nanos> {
         let Self::Fixed { rate, number, of } = self else { return None };
         let place = u128::from(count) * u128::from(of) + u128::from(number);
@@ -33,32 +36,32 @@ impl Pace {
     }
 }
 
-/// A producer's part in the run.
+/// One producer's share of the load.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Share {
     pub(crate) pace: Pace,
     pub(crate) start: Nanos,
     pub(crate) end: Nanos,
     pub(crate) partitions: u32,
-    /// Where a producer without keys begins.
+    /// The first partition used for records without keys.
     pub(crate) first_partition: u32,
-    /// How many records make a batch full.
+    /// Number of records in a full batch.
     pub(crate) batch_records: u32,
     pub(crate) linger: Duration,
 }
 
-/// See the file's first line.
+/// Schedules one producer's records and groups them into batches.
 pub(crate) struct Packer {
     share: Share,
     keys: Option<Rc<Keys>>,
     drafts: Vec<Draft>,
-    /// How often each draft was begun, so that a deadline can tell whether it is still meant.
+    /// A generation counter per partition's draft, used to detect stale linger deadlines.
     rounds: Vec<u32>,
-    /// Drafts in the order in which their time to wait ends.
+    /// Linger deadlines in expiry order: time, partition and generation.
     deadlines: VecDeque<(Nanos, u32, u32)>,
-    /// Where a record without a key goes, until that batch is closed.
+    /// The partition for records without keys, until its current batch is closed.
     sticky: u32,
-    /// Records that were taken up so far.
+    /// Number of records added to batches so far.
     taken: u64,
 }
 
@@ -76,8 +79,8 @@ impl Packer {
         }
     }
 
-    /// Takes up what is due at `now`, as long as fewer than `room` batches have been closed by it; answers when there
-    /// is something to do next, `None` when that depends on room alone.
+    /// Adds the records due at `now` to batches, closing at most `capacity` batches. Returns the
+    /// next time to call, or `None` if progress depends only on capacity.
     pub(crate) fn fill(
         &mut self,
         now: Nanos,
@@ -112,7 +115,7 @@ impl Packer {
         due.into_iter().chain(linger).min()
     }
 
-    /// Closes every batch that was begun.
+    /// Closes all non-empty batches.
     pub(crate) fn flush(&mut self, closed: &mut Vec<(u32, Draft)>) {
         for partition in 0..self.share.partitions {
             if self.drafts[partition as usize].records > 0 {
@@ -121,14 +124,14 @@ impl Packer {
         }
     }
 
-    /// When the records were due that had to be sent before the end and were never taken up.
+    /// The due times of the records that were scheduled before the end but never added to a batch.
     pub(crate) fn missed(&self) -> impl Iterator<Item = Nanos> {
         let is_paced = self.share.pace != Pace::Full;
         let dues = (self.taken..).map(|number| self.due(number));
         dues.take_while(move |due| is_paced && *due < self.share.end)
     }
 
-    /// Whether records were due before the end that have not been taken up.
+    /// Whether any record scheduled before the end has not been added to a batch yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.missed().next().is_some()
     }
@@ -149,7 +152,7 @@ impl Packer {
             }
             None => (self.sticky, None),
         };
-        // At full speed a batch without keys is full at once.
+        // At full speed, a batch without keys is filled in one step.
         let records = match (self.share.pace, key) {
             (Pace::Full, None) => self.share.batch_records,
             (Pace::Full, Some(_)) | (Pace::Fixed { .. }, _) => 1,
@@ -178,7 +181,7 @@ impl Packer {
         if partition == self.sticky {
             self.sticky = (self.sticky + 1) % self.share.partitions;
         }
-        // Deadlines that nobody waits for any more do not pile up.
+        // Drop stale deadlines so that they do not accumulate.
         while let Some(&(_, partition, round)) = self.deadlines.front()
             && self.rounds[partition as usize] != round
         {
@@ -220,7 +223,7 @@ mod tests {
 
     #[test]
     fn records_keep_their_times_however_late_the_client_comes() {
-        // One record a millisecond; nobody looks for seven of them.
+        // One record per millisecond; `fill` is not called for seven milliseconds.
         let mut packer = Packer::new(share(Pace::Fixed { rate: 1_000, number: 0, of: 1 }, 0), None);
         let mut closed = Vec::new();
         assert_eq!(packer.fill(at(0), 9, &mut closed), Some(at(1)));
@@ -236,7 +239,7 @@ mod tests {
         assert_eq!(packer.fill(at(5), 0, &mut closed), None);
         assert_eq!(packer.fill(at(5), 1, &mut closed), None);
         assert_eq!(dues(&closed), [(0, vec![0, 1, 2, 3])]);
-        assert_eq!(packer.missed().count(), 996, "four of the thousand were taken up");
+        assert_eq!(packer.missed().count(), 996, "four of the thousand were batched");
         assert_eq!(packer.missed().next(), Some(at(4)));
     }
 
@@ -251,7 +254,7 @@ mod tests {
         assert_eq!(dues(&closed), [(0, vec![0, 1, 2])]);
         closed.clear();
         packer.fill(at(6), 9, &mut closed);
-        assert_eq!(dues(&closed), [(1, vec![3, 4, 5, 6])], "full before its time");
+        assert_eq!(dues(&closed), [(1, vec![3, 4, 5, 6])], "full before the linger expired");
     }
 
     #[test]

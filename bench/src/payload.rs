@@ -1,17 +1,17 @@
-//! What records carry: values and keys, generated once from a seed, so that a load draws no random number per record.
+//! Record values and keys, generated once from a seed so that no random number is drawn per record.
 
 use crate::plan::{KeyDistribution, Payload};
 
-/// Values are cut out of this many bytes.
+/// Size of the pool that values are sliced from.
 const POOL_BYTES: usize = 1 << 20;
-/// Words that text is made of.
+/// Vocabulary size for text payloads.
 const WORDS: usize = 4_096;
-/// Keys are drawn in advance; then the draws come again.
+/// Length of the precomputed key sequence, which then repeats.
 const DRAWS: usize = 1 << 18;
-/// A key's size: its number in hexadecimal digits.
+/// Key size. A key is its number as hexadecimal digits.
 pub(crate) const KEY_BYTES: usize = 8;
 
-/// splitmix64: one multiplication chain a number, and any seed will do.
+/// The splitmix64 generator: cheap, and valid for any seed.
 struct Random(u64);
 
 impl Random {
@@ -26,13 +26,13 @@ impl Random {
         ((u128::from(self.next()) * end as u128) >> 64) as usize
     }
 
-    /// In `0..1`.
+    /// A uniform random number in `0..1`.
     fn share(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 
-/// Cuts values one after the other out of a pool that was filled once.
+/// Slices consecutive values from a pre-filled pool.
 pub(crate) struct Values {
     pool: Vec<u8>,
     at: usize,
@@ -73,7 +73,7 @@ fn text(random: &mut Random) -> Vec<u8> {
         .collect();
     let mut pool = Vec::with_capacity(POOL_BYTES + 16);
     while pool.len() < POOL_BYTES {
-        // The product of two even shares: some words come far more often than others, as in text.
+        // The product of two uniform numbers skews word frequencies, as in natural text.
         let word = (random.share() * random.share() * WORDS as f64) as usize;
         pool.extend_from_slice(&words[word]);
         pool.push(b' ');
@@ -82,7 +82,7 @@ fn text(random: &mut Random) -> Vec<u8> {
     pool
 }
 
-/// Which key comes next, and to which partition it belongs.
+/// A precomputed key sequence with each key's partition.
 pub(crate) struct Keys {
     draws: Vec<u32>,
     partitions: Vec<u32>,
@@ -117,7 +117,7 @@ impl Keys {
     }
 }
 
-/// Draws by inversion of the summed frequencies.
+/// Samples a Zipf distribution by inverting its cumulative frequencies.
 fn zipf(keys: u32, random: &mut Random) -> Vec<u32> {
     let mut sums = Vec::with_capacity(keys as usize);
     let mut sum = 0.0;
@@ -132,7 +132,7 @@ fn zipf(keys: u32, random: &mut Random) -> Vec<u32> {
     (0..DRAWS).map(draw).collect()
 }
 
-/// A key's bytes.
+/// Encodes a key number as bytes.
 pub(crate) fn key(number: u32) -> [u8; KEY_BYTES] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut key = [0; KEY_BYTES];

@@ -1,4 +1,4 @@
-//! What to send and read, how fast, by which protocol; every value of a plan stands in the report.
+//! The parameters of a benchmark run. Every parameter is included in the report.
 
 use std::time::Duration;
 
@@ -8,111 +8,112 @@ use serde::{Serialize, Serializer};
 
 use crate::BenchError;
 
-/// The smallest value that can carry when its record was due and of which run it is.
+/// Minimum value size for end-to-end runs: a scheduled send time plus a run ID.
 pub const STAMP_BYTES: u32 = 16;
-/// The largest request; brokers take no more than that.
+/// Maximum Kafka request size that brokers accept.
 const REQUEST_BYTES_MAX: u64 = 100 << 20;
-/// What a native frame holds beside its header.
+/// Maximum payload of a native frame.
 const NATIVE_REQUEST_BYTES_MAX: u64 = 11 << 20;
 
-/// A whole run.
+/// The parameters of one run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Plan {
-    /// Brokers to ask first, as `host:port`.
+    /// Bootstrap brokers, as `host:port`.
     pub bootstrap: Vec<String>,
-    /// Which protocol to speak.
-    #[serde(serialize_with = "dialect_name")]
+    /// The wire protocol to use.
+    #[serde(serialize_with = "protocol_name")]
     pub protocol: Dialect,
-    /// The topic; a run that produces creates it if it is not there.
+    /// The topic name. A run that produces creates the topic if it does not exist.
     pub topic: String,
-    /// Its partitions, from 0 on.
+    /// Number of partitions to use, starting at partition 0.
     pub partitions: u32,
-    /// What is produced, if anything.
+    /// The producer parameters, if the run produces.
     #[serde(flatten)]
     pub produce: Option<ProducePlan>,
-    /// What is consumed, if anything. With a produce plan beside it this is an end-to-end run.
+    /// The consumer parameters, if the run consumes. A run that also produces is an end-to-end run.
     #[serde(flatten)]
     pub consume: Option<ConsumePlan>,
-    /// Not measured.
+    /// Length of the warm-up, which is not measured.
     #[serde(serialize_with = "seconds", rename = "warm_up_seconds")]
     pub warm_up: Duration,
-    /// Measured.
+    /// Length of the measurement.
     #[serde(serialize_with = "seconds", rename = "duration_seconds")]
     pub duration: Duration,
-    /// Fixes payload, keys and their order.
+    /// Seed that determines the payloads, the keys and their order.
     pub seed: u64,
 }
 
-/// What producers do.
+/// Producer parameters.
 #[derive(Debug, Clone, Serialize)]
 pub struct ProducePlan {
-    /// The value's size.
+    /// Size of each record value.
     pub record_bytes: u32,
-    /// A batch is full when one more record would make it larger than this, before compression.
+    /// Maximum batch size before compression.
     pub batch_bytes: u32,
-    /// Batches, each for another partition, in one request at most.
+    /// Maximum number of batches per request, each for a different partition.
     pub request_batches: u32,
-    /// How long a batch that is not full waits for more records.
+    /// How long a partial batch waits for more records, like `linger.ms`.
     #[serde(serialize_with = "milliseconds", rename = "linger_ms")]
     pub linger: Duration,
-    /// 0, 1 or -1.
+    /// Required acknowledgements: 0, 1 or -1 (all).
     pub acks: i16,
-    /// How batches are compressed.
+    /// The compression codec.
     #[serde(serialize_with = "compression_name")]
     pub compression: Compression,
-    /// What values are made of.
+    /// The content of record values.
     pub payload: Payload,
-    /// How many keys there are; 0 for records without one.
+    /// Number of distinct keys, or 0 for no keys.
     pub keys: u32,
-    /// How often each of them comes.
+    /// The frequency distribution of the keys.
     pub key_distribution: KeyDistribution,
-    /// Whether batches are numbered, so that a broker can tell repetitions.
+    /// Whether to use an idempotent producer, whose sequence numbers let the broker detect
+    /// duplicates.
     pub idempotent: bool,
-    /// Records of one transaction; 0 for records without.
+    /// Records per transaction, or 0 for no transactions.
     pub transaction_records: u32,
-    /// Producers, each with connections of its own.
+    /// Number of producers, each with its own connections.
     pub producers: u32,
-    /// Requests that a connection may have unanswered.
+    /// Maximum in-flight requests per connection.
     pub in_flight: u32,
-    /// Records per second of all producers together; 0 is as fast as answers come.
+    /// Records per second across all producers, or 0 for unlimited.
     pub rate: u64,
 }
 
-/// What consumers do.
+/// Consumer parameters.
 #[derive(Debug, Clone, Serialize)]
 pub struct ConsumePlan {
-    /// Consumers, each with its share of the partitions.
+    /// Number of consumers. The partitions are divided among them.
     pub consumers: u32,
-    /// Bytes asked for per fetch.
+    /// Maximum bytes per fetch, like `fetch.max.bytes`.
     pub fetch_bytes: u32,
-    /// Bytes asked for per partition in a fetch.
+    /// Maximum bytes per partition in a fetch, like `max.partition.fetch.bytes`.
     pub partition_bytes: u32,
-    /// How many bytes are worth an answer.
+    /// Minimum bytes that the broker accumulates before responding, like `fetch.min.bytes`.
     pub fetch_bytes_min: u32,
-    /// How long a broker may wait for them.
+    /// Maximum time that the broker waits for `fetch_bytes_min`, like `fetch.max.wait.ms`.
     #[serde(serialize_with = "milliseconds", rename = "fetch_wait_ms")]
     pub fetch_wait: Duration,
 }
 
-/// What values are made of.
+/// The content of record values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Payload {
-    /// Words, which compress about as well as text does.
+    /// Random words, which compress about as well as natural text.
     Text,
     /// Random bytes, which do not compress.
     Random,
 }
 
-/// How often each key comes.
+/// The frequency distribution of record keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeyDistribution {
-    /// All equally often.
+    /// All keys are equally likely.
     Uniform,
-    /// The n-th key 1/n as often as the first.
+    /// The n-th key is 1/n as likely as the first.
     Zipf,
-    /// One after the other.
+    /// Keys are used in order, repeatedly.
     RoundRobin,
 }
 
@@ -150,7 +151,7 @@ impl Default for ConsumePlan {
 }
 
 impl Plan {
-    /// What kind of run this is.
+    /// The kind of run: `produce`, `consume` or `end-to-end`.
     pub fn kind(&self) -> &'static str {
         match (&self.produce, &self.consume) {
             (Some(_), Some(_)) => "end-to-end",
@@ -159,15 +160,16 @@ impl Plan {
         }
     }
 
-    /// Whether records carry when they were due.
+    /// Whether records carry their scheduled send time, as they do in end-to-end runs.
     pub fn is_stamped(&self) -> bool {
         self.produce.is_some() && self.consume.is_some()
     }
 
-    /// Refuses what cannot be done.
+    /// Validates the parameters.
     ///
     /// # Errors
-    /// [`BenchError::Plan`] naming the value.
+    /// Returns [`BenchError::Plan`], naming the parameter, if a value is out of range or conflicts
+    /// with another.
     pub fn check(&self) -> Result<(), BenchError> {
         let wrong = |text: &str| Err(BenchError::Plan(text.to_owned()));
         if self.partitions == 0 || self.partitions > 1 << 20 {
@@ -182,7 +184,7 @@ impl Plan {
                 return wrong("an end-to-end record needs at least 16 bytes");
             }
             if self.is_stamped() && produce.transaction_records > 0 {
-                return wrong("transactions are measured when records are only produced");
+                return wrong("transactions are supported in produce-only runs");
             }
         }
         if let Some(consume) = &self.consume {
@@ -191,7 +193,7 @@ impl Plan {
             }
             let share = self.partitions.div_ceil(consume.consumers) as usize;
             if self.protocol == Dialect::Native && share > protocol::native::ENTRIES_MAX {
-                return wrong("a native fetch names at most 4,096 partitions: use more consumers");
+                return wrong("a native fetch supports at most 4,096 partitions: use more consumers");
             }
         }
         Ok(())
@@ -205,10 +207,10 @@ impl ProducePlan {
             return wrong("producers, in-flight and request-batches must be at least 1");
         }
         if self.producers > 10_000 || self.in_flight > 1 << 20 || self.request_batches > 4_096 {
-            return wrong("at most 10,000 producers, 1,048,576 in flight, 4,096 batches a request");
+            return wrong("at most 10,000 producers, 1,048,576 in flight, 4,096 batches per request");
         }
         if !matches!(self.acks, -1..=1) {
-            return wrong("acks is 0, 1 or -1 (all)");
+            return wrong("acks must be 0, 1 or -1 (all)");
         }
         if self.idempotent && (self.acks != -1 || self.in_flight > 5) {
             return wrong("an idempotent producer needs acks all and at most 5 requests in flight");
@@ -217,7 +219,7 @@ impl ProducePlan {
             return wrong("transactions need acks all");
         }
         if self.transaction_records > 10_000_000 {
-            return wrong("at most 10,000,000 records a transaction");
+            return wrong("at most 10,000,000 records per transaction");
         }
         if self.keys > 100_000_000 {
             return wrong("at most 100,000,000 keys");
@@ -229,7 +231,7 @@ impl ProducePlan {
         let batch = u64::from(self.batch_bytes.max(self.record_bytes.saturating_add(128)));
         if batch * u64::from(self.request_batches) > limit {
             return Err(BenchError::Plan(format!(
-                "a request could be larger than the {} MiB that this protocol takes",
+                "a request could be larger than the {} MiB limit of this protocol",
                 limit >> 20
             )));
         }
@@ -292,7 +294,7 @@ mod tests {
             (produce(|it| it.acks = 2), "acks"),
             (produce(|it| (it.idempotent, it.in_flight) = (true, 6)), "idempotent"),
             (produce(|it| (it.idempotent, it.acks) = (true, 1)), "idempotent"),
-            (produce(|it| it.transaction_records = 5), "only produced"),
+            (produce(|it| it.transaction_records = 5), "produce-only"),
             (produce(|it| (it.transaction_records, it.acks) = (5, 1)), "acks all"),
             (produce(|it| it.record_bytes = u32::MAX), "100 MiB"),
             (produce(|it| (it.batch_bytes, it.request_batches) = (1 << 20, 200)), "100 MiB"),

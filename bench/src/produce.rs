@@ -1,4 +1,4 @@
-//! Producers: records leave when they are due, whatever became of those before.
+//! Producer tasks. Records are sent on schedule, regardless of earlier responses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -18,13 +18,13 @@ use crate::template::{Batch, Label, Mint, Wait};
 use crate::wire::{self, Frames, Line, Outgoing, Writer};
 use crate::{BenchError, ProducePlan};
 
-/// Requests handed to the kernel with one call at most.
+/// Maximum number of requests per vectored send.
 const GATHER_MAX: usize = 16;
 
-/// How long records that were due before the end may still be sent after it.
+/// How long after the end of the run overdue records may still be sent.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// A producer: takes records up when they are due and gives their batches to the lanes.
+/// A producer: batches records as they become due and passes the batches to its lanes.
 pub(crate) struct Producer {
     pub(crate) plan: Rc<ProducePlan>,
     pub(crate) dialect: Dialect,
@@ -34,40 +34,40 @@ pub(crate) struct Producer {
     pub(crate) mint: Mint,
     /// Producer id and epoch; -1 without idempotence.
     pub(crate) identity: (i64, i16),
-    /// Which lane leads to each partition's leader.
+    /// For each partition, the index of the lane connected to its leader.
     pub(crate) lane_of: Vec<usize>,
 }
 
-/// One connection of a producer, to the broker that leads some of its partitions.
+/// A producer's connection to one broker, with its queues of ready and in-flight batches.
 struct Lane {
     addr: SocketAddr,
     ready: RefCell<VecDeque<Batch>>,
     unanswered: RefCell<VecDeque<Sent>>,
-    /// Something is ready, or was answered, or nothing more will come.
+    /// Notified when a batch is ready, a response arrives or the lane is closed.
     wake: Notify,
     is_closed: Cell<bool>,
 }
 
-/// A request without an answer yet.
+/// A request that is waiting for its response.
 struct Sent {
     correlation: u64,
     waits: Vec<Wait>,
     records: u64,
 }
 
-/// What a producer and its lanes share.
+/// State shared by a producer and its lanes.
 struct Shared {
     plan: Rc<ProducePlan>,
     dialect: Dialect,
     round: Rc<Round>,
     stream: Stream,
     world: World,
-    /// There is room for more batches.
+    /// Notified when a lane has capacity for more batches.
     room: Notify,
 }
 
 impl Producer {
-    /// Starts the producer's tasks; the round ends when all of them have.
+    /// Spawns the producer's tasks. The run ends when all of them have finished.
     pub(crate) fn start(self, world: &World, lines: Vec<(SocketAddr, Line)>) {
         let shared = Rc::new(Shared {
             plan: Rc::clone(&self.plan),
@@ -141,7 +141,7 @@ impl Producer {
             }
             let last = if now < end { end } else { end + GRACE };
             let wait = next.unwrap_or(last).min(last).since(now);
-            // That the time came is as good as a wake-up.
+            // A timeout is handled like a notification.
             let _elapsed = world.timeout(wait, room_made).await.is_err();
         }
         let now = world.now();
@@ -153,8 +153,9 @@ impl Producer {
         Ok(())
     }
 
-    /// How many batches more a lane may be given. At a fixed rate only as many as can leave at once: the others go on
-    /// filling, as in every client. At full speed some are kept ready.
+    /// How many more batches a lane can accept. At a fixed rate, only as many as can be sent
+    /// immediately, so that the others keep filling as in any client. At full speed, a few extra
+    /// are kept ready.
     fn room(&self, lane: &Lane) -> usize {
         let requests = match self.plan.rate {
             0 => 2,
@@ -184,7 +185,7 @@ async fn send_all(shared: Rc<Shared>, lane: Rc<Lane>, (mut sender, mut writer): 
                 Ok(correlation) => {
                     let records = batches.iter().map(|batch| u64::from(batch.records)).sum();
                     let waits = if shared.plan.rate == 0 {
-                        // At full speed what waits for its turn was not due before it.
+                        // At full speed, a batch becomes due only when it can be sent.
                         let due = shared.world.now();
                         let of_batch = |batch: &Batch| Wait { due, records: batch.records };
                         batches.iter().map(of_batch).collect()
@@ -227,7 +228,7 @@ async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
         let answer = match frames.next().await {
             Ok(answer) => answer,
             Err(error) => {
-                // The sending side shuts the connection down when it is done.
+                // The send task shuts the connection down when it has finished.
                 if !lane.is_done() {
                     shared.round.fail(BenchError::Connection { addr: lane.addr, error });
                 }
@@ -236,7 +237,7 @@ async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
         };
         let now = shared.world.now();
         let Some(sent) = lane.answered(answer.correlation) else {
-            shared.round.fail(BenchError::Answer("an answer to no request".to_owned()));
+            shared.round.fail(BenchError::Answer("unknown correlation ID".to_owned()));
             break;
         };
         if let Err(error) = wire::check_produced(shared.dialect, &answer.bytes) {
@@ -249,7 +250,7 @@ async fn receive_all(shared: Rc<Shared>, lane: Rc<Lane>, mut frames: Frames) {
     }
     lane.wake.notify_one();
     shared.room.notify_one();
-    // What was never answered waited at least until now.
+    // Requests without a response are recorded with their latency so far.
     let now = shared.world.now();
     for sent in lane.unanswered.borrow_mut().drain(..) {
         shared.round.unanswered.add(sent.records);
@@ -278,7 +279,7 @@ impl Shared {
 }
 
 impl Lane {
-    /// The first batches that fit one request: at most one of each partition.
+    /// Takes the batches for the next request, at most one per partition.
     fn next_request(&self, batches_max: usize) -> Vec<Batch> {
         let mut ready = self.ready.borrow_mut();
         let mut batches: Vec<Batch> = Vec::new();

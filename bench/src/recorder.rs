@@ -1,4 +1,4 @@
-//! Latencies and counts, in all and second by second.
+//! Records latencies and counts, in total and per second.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use runtime::Nanos;
 
-/// The longest latency told apart from longer ones.
+/// The highest latency that the histograms can represent.
 const LATENCY_MAX: Duration = Duration::from_secs(600);
 
-/// What is measured: from when to when.
+/// The measurement window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Window {
     pub(crate) from: Nanos,
@@ -23,22 +23,22 @@ impl Window {
     }
 }
 
-/// One kind of latency and what came with it. Latencies belong to the run by when they were due, counts by when they
-/// came: what is due in the window and answered after it is not left out, and what is answered late does not count for
-/// the rate.
+/// The latencies and counts of one kind of operation. A latency is included if its due time is in
+/// the window, so late responses are not omitted. A count is included if its completion time is in
+/// the window, so late responses do not inflate the rate.
 #[derive(Debug, Clone)]
 pub struct Stream {
-    /// What the latencies are.
+    /// The name of the operation, such as `produce` or `commit`.
     pub name: &'static str,
     /// Latencies in nanoseconds.
     pub latency: Histogram<u64>,
-    /// Records that came in the window.
+    /// Number of records completed in the window.
     pub records: u64,
-    /// Bytes of their keys and values (produced) or of their batches (consumed).
+    /// Bytes of keys and values (produce) or of whole batches (consume) completed in the window.
     pub bytes: u64,
-    /// Requests answered in the window.
+    /// Number of requests completed in the window.
     pub requests: u64,
-    /// Second by second.
+    /// Per-second statistics.
     pub points: Vec<Point>,
     window: Window,
     /// Latencies since the last point.
@@ -46,16 +46,16 @@ pub struct Stream {
     counted: (u64, u64),
 }
 
-/// What came between two moments.
+/// Statistics for one interval.
 #[derive(Debug, Clone, Copy)]
 pub struct Point {
-    /// When it ended, in seconds since the measurement began.
+    /// End of the interval, in seconds since the start of the measurement.
     pub at: f64,
-    /// Records a second.
+    /// Records per second.
     pub records: f64,
-    /// Bytes a second.
+    /// Bytes per second.
     pub bytes: f64,
-    /// Latencies in nanoseconds; zero if there were none.
+    /// Median latency in nanoseconds, or 0 if there were no samples. `p99` and `max` are likewise.
     pub p50: u64,
     pub p99: u64,
     pub max: u64,
@@ -82,7 +82,7 @@ impl Stream {
         }
     }
 
-    /// Records that were due at `due` came at `now`.
+    /// Records the latency of `records` records that were due at `due` and completed at `now`.
     pub(crate) fn waited(&mut self, due: Nanos, now: Nanos, records: u32) {
         if self.window.holds(due) {
             let nanos = u64::try_from(now.since(due).as_nanos()).unwrap_or(u64::MAX);
@@ -90,7 +90,7 @@ impl Stream {
         }
     }
 
-    /// A request was answered at `now`.
+    /// Counts a request that completed at `now`.
     pub(crate) fn answered(&mut self, now: Nanos, records: u64, bytes: u64) {
         if self.window.holds(now) {
             self.records += records;
@@ -104,7 +104,7 @@ impl Stream {
         &self.interval
     }
 
-    /// Ends an interval of `span` at `at` seconds.
+    /// Closes the current interval, which lasted `span` and ends `at` seconds into the measurement.
     pub(crate) fn roll(&mut self, at: f64, span: Duration) {
         let seconds = span.as_secs_f64().max(1e-9);
         self.points.push(Point {
@@ -118,7 +118,7 @@ impl Stream {
         self.settle();
     }
 
-    /// Takes what came since the last point into the whole, without a point of its own.
+    /// Merges the current interval into the totals without adding a point.
     pub(crate) fn settle(&mut self) {
         self.counted = (self.records, self.bytes);
         self.latency.add(&self.interval).expect("both have the same bounds");
@@ -126,10 +126,10 @@ impl Stream {
     }
 }
 
-/// The streams of a run, shared by its tasks.
+/// A `Stream` shared by the tasks of a run.
 pub(crate) type Shared = Rc<RefCell<Stream>>;
 
-/// A stream to share.
+/// Creates a shared stream.
 pub(crate) fn shared(name: &'static str, window: Window) -> Shared {
     Rc::new(RefCell::new(Stream::new(name, window)))
 }

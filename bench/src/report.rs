@@ -1,4 +1,4 @@
-//! What was measured: one JSON row, and a table for people.
+//! The results of a run, as a JSON row and as a human-readable table.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -9,36 +9,37 @@ use crate::plan::Plan;
 use crate::recorder::Stream;
 use crate::svg;
 
-/// One run.
+/// The raw measurements of one run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What was to be done.
+    /// The parameters of the run.
     pub plan: Plan,
-    /// When it began, in milliseconds since 1970.
+    /// Start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
-    /// For how long it was measured.
+    /// Length of the measurement in seconds.
     pub seconds: f64,
-    /// What was acknowledged.
+    /// Statistics of acknowledged records, if the run produced.
     pub produced: Option<Stream>,
-    /// Commits of transactions, if records were written in such.
+    /// Statistics of transaction commits, if the run used transactions.
     pub committed: Option<Stream>,
-    /// What was read.
+    /// Statistics of consumed records, if the run consumed.
     pub consumed: Option<Stream>,
-    /// The broker's process.
+    /// The broker's process ID, if known.
     pub broker_pid: Option<u32>,
-    /// What it used meanwhile.
+    /// The broker's resource usage during the measurement.
     pub broker: Option<Usage>,
-    /// What the load generator used meanwhile.
+    /// The load generator's resource usage during the measurement.
     pub client: Usage,
-    /// How late the load generator itself came, in nanoseconds.
+    /// The load generator's own scheduling delays, in nanoseconds.
     pub client_gaps: Histogram<u64>,
-    /// How loaded the machine was.
+    /// The machine's load during the measurement.
     pub pressure: Pressure,
-    /// Records that were due before the end and never sent: the rate could not be held.
+    /// Records that were due before the end but never sent, because the rate could not be
+    /// sustained.
     pub unsent: u64,
-    /// Records sent and not answered within 30 s after the end.
+    /// Records that were sent but not acknowledged within 30 s after the end.
     pub unanswered: u64,
-    /// Records acknowledged and not read within 30 s after the end.
+    /// Records that were acknowledged but not consumed within 30 s after the end.
     pub unread: u64,
 }
 
@@ -54,7 +55,8 @@ pub struct Latency {
     pub max_us: f64,
 }
 
-/// What the broker used. Bytes are those of keys and values when produced, of batches when consumed; a GB is 10^9.
+/// The broker's resource usage. Bytes count keys and values for produce, and whole batches for
+/// consume. A GB is 10^9 bytes.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct BrokerRow {
     pub broker_pid: u32,
@@ -71,12 +73,12 @@ pub struct BrokerRow {
     pub broker_voluntary_switches: u64,
     pub broker_involuntary_switches: u64,
     pub broker_switches_per_thousand_records: Option<f64>,
-    /// Time its threads were ready to run and had no CPU.
+    /// Seconds that the broker's threads spent runnable but waiting for a CPU.
     pub broker_queued_seconds: f64,
 }
 
-/// Transactions that were committed, and how long a commit took from when it was asked for. What was sent shortly before is
-/// delivered meanwhile.
+/// Committed transactions and commit latency. The latency starts at the commit call, so it includes
+/// flushing recently sent records.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Transactions {
     pub transactions: u64,
@@ -84,7 +86,7 @@ pub struct Transactions {
     pub commit: Latency,
 }
 
-/// The row of a run: every option and every figure by name and unit.
+/// The JSON report of a run: all parameters and metrics, with units in the field names.
 #[derive(Debug, Clone, Serialize)]
 pub struct Row {
     pub kind: &'static str,
@@ -99,10 +101,10 @@ pub struct Row {
     pub records_per_second: f64,
     pub megabytes_per_second: f64,
     pub requests_per_second: f64,
-    /// Of what the run is about: acknowledgements, fetches, or end to end.
+    /// The run's main latency: acknowledgement, fetch or end-to-end.
     #[serde(flatten)]
     pub latency: Latency,
-    /// Of acknowledgements, when the run is end to end.
+    /// Acknowledgement latency, in end-to-end runs.
     pub acknowledged: Option<Latency>,
     #[serde(flatten)]
     pub transactions: Option<Transactions>,
@@ -121,7 +123,7 @@ pub struct Row {
     pub client_gap_max_us: f64,
     #[serde(flatten)]
     pub pressure: Pressure,
-    /// Why the figures should not be believed; empty if nothing speaks against them.
+    /// Warnings that the results may be unreliable; empty if there are none.
     pub doubts: Vec<String>,
 }
 
@@ -138,23 +140,23 @@ fn latency(histogram: &Histogram<u64>) -> Latency {
     }
 }
 
-/// `amount` per `unit`s, if there are any.
+/// Divides `amount` by `units`, or returns `None` if `units` is 0.
 fn per(amount: f64, units: f64) -> Option<f64> {
     (units > 0.0).then(|| amount / units)
 }
 
 impl Outcome {
-    /// What the run is about: end-to-end latencies, fetches, or acknowledgements.
+    /// The run's main stream: end-to-end, fetch or acknowledgement statistics.
     pub fn main(&self) -> &Stream {
         self.consumed.as_ref().or(self.produced.as_ref()).expect("a run produces or consumes")
     }
 
-    /// What costs are counted by: what was produced, else what was consumed.
+    /// The stream that costs are divided by: produced records if any, otherwise consumed records.
     fn counted(&self) -> &Stream {
         self.produced.as_ref().or(self.consumed.as_ref()).expect("a run produces or consumes")
     }
 
-    /// The figures derived from what was measured.
+    /// Derives the report row from the measurements.
     pub fn row(&self) -> Row {
         let counted = self.counted();
         let (gigabytes, seconds) = (counted.bytes as f64 / 1e9, self.seconds.max(1e-9));
@@ -197,7 +199,7 @@ impl Outcome {
         }
     }
 
-    /// What speaks against the figures.
+    /// Collects warnings about the reliability of the results.
     fn doubts(&self) -> Vec<String> {
         let mut doubts = Vec::new();
         let main = latency(&self.main().latency);
@@ -226,7 +228,7 @@ impl Outcome {
             doubts.push(format!("{} acknowledged records were not read", self.unread));
         }
         if let Some(share) = self.pressure.cpu_pressure.filter(|share| *share > 0.6) {
-            doubts.push(format!("somebody waited for a CPU in {:.0} % of the time", share * 100.0));
+            doubts.push(format!("tasks waited for a CPU {:.0} % of the time", share * 100.0));
         }
         let ticks = self.broker.map_or(f64::MAX, |usage| usage.cpu_seconds());
         if ticks < 0.5 {
@@ -237,7 +239,7 @@ impl Outcome {
         doubts
     }
 
-    /// A picture of the run.
+    /// Renders the run as an SVG chart.
     pub fn svg(&self) -> String {
         svg::draw(self)
     }
@@ -267,7 +269,7 @@ fn broker_row(usage: &Usage, pid: u32, counted: &Stream) -> BrokerRow {
 }
 
 impl Row {
-    /// The row for people: a name and its value on every line.
+    /// Formats the row for display, as pairs of label and value.
     pub fn table(&self) -> Vec<(&'static str, String)> {
         let mut lines = vec![
             ("measured", format!("{:.1} s of {}", self.seconds, self.kind)),
@@ -283,14 +285,14 @@ impl Row {
         ];
         let about = match self.kind {
             "end-to-end" => "latency, due to read",
-            "consume" => "latency, fetch to answer",
+            "consume" => "latency, fetch to response",
             _ if self.transactions.is_some() => "latency, due to committed",
             _ => "latency, due to acknowledged",
         };
         lines.push((about, times(&self.latency)));
         if let Some(transactions) = &self.transactions {
             let a_second = whole(transactions.transactions_per_second);
-            lines.push(("transactions", format!("{a_second} a second")));
+            lines.push(("transactions", format!("{a_second} per second")));
             lines.push(("latency of a commit", times(&transactions.commit)));
         }
         if let Some(acknowledged) = &self.acknowledged {
@@ -324,7 +326,7 @@ impl Row {
             lines.push((
                 "broker switches",
                 format!(
-                    "{} voluntary, {} not; {} per 1,000 records",
+                    "{} voluntary, {} involuntary; {} per 1,000 records",
                     broker.broker_voluntary_switches,
                     broker.broker_involuntary_switches,
                     figure(broker.broker_switches_per_thousand_records)
@@ -353,7 +355,7 @@ impl Row {
                 share(self.pressure.io_pressure)
             ),
         ));
-        lines.extend(self.doubts.iter().map(|doubt| ("doubt", doubt.clone())));
+        lines.extend(self.doubts.iter().map(|doubt| ("warning", doubt.clone())));
         lines
     }
 }
@@ -370,7 +372,7 @@ fn times(latency: &Latency) -> String {
     )
 }
 
-/// A span for people.
+/// Formats a duration, given in microseconds, with a suitable unit.
 pub(crate) fn time(us: f64) -> String {
     match us {
         us if us < 1_000.0 => format!("{us:.0} us"),
@@ -380,7 +382,7 @@ pub(crate) fn time(us: f64) -> String {
     }
 }
 
-/// A number with its thousands apart.
+/// Formats a number as an integer with thousands separators.
 pub(crate) fn whole(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -404,7 +406,7 @@ mod tests {
     use crate::recorder::{Window, histogram};
     use usage::machine::Load;
 
-    /// Two million records of a kilobyte in ten seconds, in 20,000 requests that took a millisecond each.
+    /// Two million 1 KB records in ten seconds, in 20,000 requests of one millisecond each.
     fn outcome(rate: u64) -> Outcome {
         let at = |ms: u64| Nanos::new(ms * 1_000_000);
         let mut stream = Stream::new("produce", Window { from: at(0), end: at(10_000) });

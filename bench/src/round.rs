@@ -1,4 +1,5 @@
-//! What all tasks of a run share: its window, its end, its first failure, and what was left over.
+//! State shared by all tasks of a run: the measurement window, the stop flag, the first error and
+//! record counts.
 
 use std::cell::{Cell, RefCell};
 use std::net::Shutdown;
@@ -9,30 +10,30 @@ use runtime::sync::Notify;
 use crate::BenchError;
 use crate::recorder::Window;
 
-/// See the file's first line.
+/// State shared by all tasks of a run.
 pub(crate) struct Round {
     pub(crate) window: Window,
     pub(crate) producing: Tasks,
     pub(crate) consuming: Tasks,
-    /// Records whose delivery was acknowledged, warm-up included.
+    /// Acknowledged records, including those of the warm-up.
     pub(crate) acknowledged: Count,
     /// Records that were due before the end and never sent.
     pub(crate) unsent: Count,
-    /// Records that were sent and not answered in time.
+    /// Records that were sent but not acknowledged in time.
     pub(crate) unanswered: Count,
     failure: RefCell<Option<BenchError>>,
     is_stopped: Cell<bool>,
     closers: RefCell<Vec<Closer>>,
 }
 
-/// Tasks under way.
+/// Tracks a set of running tasks.
 #[derive(Default)]
 pub(crate) struct Tasks {
     running: Cell<usize>,
     ended: Notify,
 }
 
-/// A count that tasks share.
+/// A counter shared by tasks.
 #[derive(Default)]
 pub(crate) struct Count(Cell<u64>);
 
@@ -60,7 +61,7 @@ impl Tasks {
         self.running.get() == 0
     }
 
-    /// Ends when all of them have.
+    /// Waits until all tasks have finished.
     pub(crate) async fn ended(&self) {
         loop {
             let ended = self.ended.notified();
@@ -87,12 +88,12 @@ impl Round {
         }
     }
 
-    /// Connections to close when the run ends.
+    /// Registers connections to close when the run ends.
     pub(crate) fn close_at_end(&self, closers: Vec<Closer>) {
         self.closers.borrow_mut().extend(closers);
     }
 
-    /// Ends the run because of `error`, unless it is ending already.
+    /// Stops the run with `error`, unless it is already stopping.
     pub(crate) fn fail(&self, error: BenchError) {
         if !self.is_stopped.get() {
             self.failure.borrow_mut().get_or_insert(error);
@@ -100,7 +101,7 @@ impl Round {
         }
     }
 
-    /// Closes every connection; the tasks end because of it.
+    /// Closes all connections, which ends the tasks.
     pub(crate) fn stop(&self) {
         self.is_stopped.set(true);
         for closer in self.closers.borrow_mut().drain(..) {

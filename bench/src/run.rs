@@ -1,4 +1,4 @@
-//! A run from its first connection to its last answer.
+//! Drives a run from the first connection to the last response.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,39 +23,41 @@ use crate::template::Mint;
 use crate::transactions::Writing;
 use crate::{BenchError, Plan, ProducePlan};
 
-/// How long answers that are late are waited for after the end.
+/// How long to wait for outstanding responses after the end of the run.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
-/// From when the first record is due, so that every producer is there.
+/// Delay before the first record is due, so that all producers have started.
 const HEAD_START: Duration = Duration::from_millis(20);
-/// How often the client looks whether it gets to run.
+/// Interval at which the client samples its own scheduling delay.
 const HEARTBEAT: Duration = Duration::from_millis(5);
 
-/// Who is measured beside the client.
+/// Which processes to measure in addition to the client.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Watch {
-    /// The broker's process. Without it, whoever listens at the first bootstrap address, if that is on this machine.
+    /// The broker's process ID. Defaults to the process listening on the first bootstrap address,
+    /// if that address is local.
     pub broker_pid: Option<u32>,
 }
 
-/// How far a run is, told every second.
+/// A progress report, delivered once per second.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Progress {
-    /// Since the first record.
+    /// Time since the first record was due.
     pub gone: Duration,
-    /// How long it will take.
+    /// Total length of the run, including the warm-up.
     pub whole: Duration,
-    /// Whether this is measured yet.
+    /// Whether the warm-up is over.
     pub is_warm: bool,
     /// Records in the last second.
     pub records_per_second: f64,
-    /// Of the last second, in nanoseconds.
+    /// The p99 latency of the last second, in nanoseconds.
     pub p99: u64,
 }
 
-/// Carries the plan out and says what was measured. With `log`, latencies are written there second by second.
+/// Executes the plan and returns the measurements. If `log` is given, per-second latency histograms
+/// are written to it.
 ///
 /// # Errors
-/// The plan is impossible, a connection failed, or the broker refused something.
+/// Fails if the plan is invalid, a connection fails, or the broker rejects a request.
 pub async fn run(
     world: &World,
     plan: &Plan,
@@ -73,14 +75,14 @@ pub async fn run(
     let run = plan.is_stamped().then(|| world.random());
     let mint =
         plan.produce.as_ref().map(|produce| Mint::new(produce, plan.seed, run)).transpose()?;
-    // From here on the time runs.
+    // The schedule starts here.
     let mut play = Play::new(world, plan, broker_pid, log);
     play.begin(stage, mint, run);
     let measured = play.measure(progress).await?;
     play.end(measured).await
 }
 
-/// A run under way.
+/// A run in progress.
 struct Play<'a> {
     world: World,
     plan: &'a Plan,
@@ -90,26 +92,26 @@ struct Play<'a> {
     start: Nanos,
     round: Rc<Round>,
     produced: recorder::Shared,
-    /// Commits of transactions.
+    /// Statistics of transaction commits.
     committed: recorder::Shared,
     consumed: recorder::Shared,
     consumers: Option<Rc<Consumers>>,
-    /// Consumers that wait for the measurement to begin.
+    /// Consumers that have not been started yet.
     readers: Vec<Reader>,
-    /// How late the client itself came.
+    /// The client's own scheduling delays.
     gaps: Rc<RefCell<Histogram<u64>>>,
-    /// Up to when latencies were taken into points and log.
+    /// The end of the last interval that was reported and logged.
     told: Nanos,
 }
 
-/// What was used up to one moment.
+/// A snapshot of resource usage.
 struct Spent {
     broker: Option<Usage>,
     client: Usage,
     load: Load,
 }
 
-/// What came of the measurement, apart from the streams.
+/// The timing and resource usage of the measurement.
 struct Measured {
     started_ms: i64,
     seconds: f64,
@@ -145,7 +147,7 @@ impl<'a> Play<'a> {
         }
     }
 
-    /// Starts everybody.
+    /// Starts the producers, the consumers and the heartbeat task.
     fn begin(&mut self, stage: Stage, mint: Option<Mint>, run: Option<u64>) {
         self.round.close_at_end(stage.closers);
         self.consumers = self.plan.consume.as_ref().map(|consume| {
@@ -162,7 +164,7 @@ impl<'a> Play<'a> {
             })
         });
         self.readers = stage.readers;
-        // Those who follow a load are there before it.
+        // In end-to-end runs, consumers start before the producers.
         if self.plan.is_stamped() {
             self.start_readers();
         }
@@ -181,7 +183,7 @@ impl<'a> Play<'a> {
         }
     }
 
-    /// Starts those that write in transactions.
+    /// Starts the transactional producers.
     fn start_writers(&self, produce: &ProducePlan, writers: Vec<client::Producer>) {
         let (plan, keys) = (Rc::new(produce.clone()), self.keys(produce));
         for (producer, number) in writers.into_iter().zip(0u32..) {
@@ -238,7 +240,7 @@ impl<'a> Play<'a> {
         }
     }
 
-    /// Measures until the time is over, or nothing is left to do.
+    /// Measures until the window ends or the work is finished.
     async fn measure(
         &mut self,
         mut progress: impl FnMut(Progress),
@@ -252,7 +254,7 @@ impl<'a> Play<'a> {
             log.begin(self.world.wall_ms())?;
         }
         let before = self.spent()?;
-        // A backlog is read from the beginning of the measurement on.
+        // Backlog consumers start at the beginning of the measurement.
         self.start_readers();
         loop {
             let is_over = self.is_over();
@@ -277,10 +279,10 @@ impl<'a> Play<'a> {
             }
             let second = (self.told + Duration::from_secs(1)).min(window.end);
             let ended = self.main_tasks().ended();
-            // That the second is over is what mostly happens.
+            // A timeout is the normal case: the next second has elapsed.
             let _elapsed = self.world.timeout(second.since(now), ended).await.is_err();
         }
-        // A connection that broke tells more than a process that is gone.
+        // Report a connection error first: it is more informative than a missing process.
         if let Some(error) = self.round.take_failure() {
             return Err(error);
         }
@@ -288,7 +290,7 @@ impl<'a> Play<'a> {
         Ok(Measured { started_ms, seconds, before, after: self.spent()? })
     }
 
-    /// Takes the latencies up to `now` into the log and the points.
+    /// Closes the interval that ends at `now` and writes it to the log.
     fn tell(&mut self, now: Nanos) -> Result<(), BenchError> {
         let from = self.round.window.from;
         let span = now.since(self.told);
@@ -297,7 +299,8 @@ impl<'a> Play<'a> {
             if let Some(log) = &mut self.log {
                 log.write(stream.name, stream.interval(), (self.told.since(from), span))?;
             }
-            // The last part of a second says nothing about a rate, nor does what comes after the end.
+            // Add no point for a short final interval or for time after the end: their rates are
+            // meaningless.
             if span >= Duration::from_millis(500) && self.told < self.round.window.end {
                 stream.roll(now.since(from).as_secs_f64(), span);
             } else {
@@ -308,7 +311,7 @@ impl<'a> Play<'a> {
         Ok(())
     }
 
-    /// Waits for what is late, and puts everything together.
+    /// Waits for outstanding responses and assembles the outcome.
     async fn end(mut self, measured: Measured) -> Result<Outcome, BenchError> {
         drain(&self.world, &self.round, self.consumers.as_deref()).await;
         self.round.stop();
@@ -342,7 +345,7 @@ impl<'a> Play<'a> {
         })
     }
 
-    /// Those whose end is the end of the run.
+    /// The tasks whose completion ends the run.
     fn main_tasks(&self) -> &Tasks {
         if self.plan.produce.is_some() { &self.round.producing } else { &self.round.consuming }
     }
@@ -361,7 +364,7 @@ impl<'a> Play<'a> {
     }
 }
 
-/// When the records of one of the producers are due.
+/// The schedule of producer `number`.
 fn pace(produce: &ProducePlan, number: u32) -> Pace {
     match produce.rate {
         0 => Pace::Full,
@@ -369,7 +372,7 @@ fn pace(produce: &ProducePlan, number: u32) -> Pace {
     }
 }
 
-/// Waits for late answers, and for consumers to see what was acknowledged.
+/// Waits for outstanding responses, and for the consumers to read all acknowledged records.
 async fn drain(world: &World, round: &Round, consumers: Option<&Consumers>) {
     let deadline = world.now() + DRAIN_MAX;
     let all = async {
@@ -385,13 +388,13 @@ async fn drain(world: &World, round: &Round, consumers: Option<&Consumers>) {
         }
     };
     if world.timeout(deadline.since(world.now()), all).await.is_err() {
-        // The tasks note what was left unanswered when their connections end.
+        // When their connections close, the tasks count the unacknowledged records.
         round.stop();
         round.producing.ended().await;
     }
 }
 
-/// Notes how late the client itself comes, apart from any broker.
+/// Samples the client's own scheduling delay, independently of the broker.
 async fn heartbeat(world: World, round: Rc<Round>, gaps: Rc<RefCell<Histogram<u64>>>) {
     loop {
         let due = world.now() + HEARTBEAT;

@@ -1,4 +1,5 @@
-//! The topic, its leaders and the connections of a run, all there before the first record is due.
+//! Sets up a run: creates the topic, finds the leaders and opens all connections before the first
+//! record is due.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -15,19 +16,20 @@ use crate::consume::Position;
 use crate::wire::{self, Line, Topic};
 use crate::{BenchError, Plan, transactions};
 
-/// How long a new topic may take until all its partitions are led, or a broker until it has producer ids.
+/// Timeout for a new topic's partitions to get leaders, and for a broker to be able to allocate
+/// producer IDs.
 const LEADERS_MAX: Duration = Duration::from_secs(30);
 
-/// Between two questions.
+/// Delay between retries.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A producer's place: a connection to each broker, its id and its epoch.
+/// A producer's connection to each broker, and its producer ID and epoch.
 pub(crate) struct Seat {
     pub(crate) lines: Vec<(SocketAddr, Line)>,
     pub(crate) identity: (i64, i16),
 }
 
-/// A consumer's connection to one broker, and where it reads.
+/// A consumer's connection to one broker, and its fetch positions.
 pub(crate) struct Reader {
     pub(crate) addr: SocketAddr,
     pub(crate) line: Line,
@@ -37,20 +39,20 @@ pub(crate) struct Reader {
 /// The topic and the connections of a run.
 pub(crate) struct Stage {
     world: World,
-    /// Keeps the topic's description and the connection it came by.
+    /// Keeps the topic metadata and the metadata connection alive.
     _cluster: Cluster,
     pub(crate) bootstrap: SocketAddr,
     pub(crate) producers: Vec<Seat>,
-    /// Those that write in transactions instead.
+    /// Transactional producers, used instead of `producers`.
     pub(crate) writers: Vec<Producer>,
     pub(crate) readers: Vec<Reader>,
-    /// For each partition, which of a producer's connections leads to it.
+    /// For each partition, the index of the producer connection to its leader.
     pub(crate) lane_of: Vec<usize>,
     pub(crate) closers: Vec<Closer>,
 }
 
 impl Stage {
-    /// Connects to everybody; creates the topic if the run produces.
+    /// Opens all connections. Creates the topic first if the run produces.
     pub(crate) async fn set(world: &World, plan: &Plan) -> Result<Self, BenchError> {
         let config = ClusterConfig {
             bootstrap: plan.bootstrap.clone(),
@@ -124,7 +126,8 @@ impl Stage {
     }
 }
 
-/// The topic with a leader for every partition; created first if the run produces.
+/// Waits until every partition of the topic has a leader. Creates the topic first if the run
+/// produces.
 async fn topic(world: &World, cluster: &Cluster, plan: &Plan) -> Result<Rc<TopicView>, BenchError> {
     let admin = Admin::new(cluster);
     if plan.produce.is_some() {
@@ -160,7 +163,7 @@ async fn topic(world: &World, cluster: &Cluster, plan: &Plan) -> Result<Rc<Topic
     }
 }
 
-/// For each partition which broker leads it, and the brokers' addresses.
+/// Returns the index of each partition's leader and the leaders' addresses.
 async fn leaders(
     world: &World,
     cluster: &Cluster,
@@ -177,14 +180,14 @@ async fn leaders(
     let mut addrs = vec![SocketAddr::from(([0, 0, 0, 0], 0)); places.len()];
     for (leader, place) in places {
         let broker = brokers.iter().find(|broker| broker.id == leader);
-        let missing = || BenchError::Plan(format!("broker {leader} leads and is not listed"));
+        let missing = || BenchError::Plan(format!("leader {leader} is missing from the broker list"));
         let address = broker.ok_or_else(missing)?.address();
         addrs[place] = resolve(world, &address, plan.protocol.default_port()).await?;
     }
     Ok((lane_of, addrs))
 }
 
-/// A producer's id and epoch; a broker that has just started may not have one yet.
+/// Obtains a producer ID and epoch, retrying because a newly started broker may not be ready.
 async fn identity(world: &World, line: &mut Line) -> Result<(i64, i16), BenchError> {
     let deadline = world.now() + LEADERS_MAX;
     loop {
@@ -216,12 +219,12 @@ async fn resolve(world: &World, address: &str, port: u16) -> Result<SocketAddr, 
     }
     let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let text = if has_port { address.to_owned() } else { format!("{address}:{port}") };
-    let wrong = |what: String| BenchError::Plan(format!("{address:?} has no address: {what}"));
-    // The system's resolver blocks.
+    let wrong = |what: String| BenchError::Plan(format!("cannot resolve {address:?}: {what}"));
+    // The system resolver blocks.
     let found = world
         .blocking(move || text.to_socket_addrs().map(Iterator::collect::<Vec<_>>))
         .await
         .map_err(|panic| wrong(panic.to_string()))?
         .map_err(|error| wrong(error.to_string()))?;
-    found.first().copied().ok_or_else(|| wrong("none was found".to_owned()))
+    found.first().copied().ok_or_else(|| wrong("no address found".to_owned()))
 }

@@ -1,4 +1,5 @@
-//! A run as a picture: latency by percentile above, throughput and latency over time below. One file, no scripts.
+//! Renders a run as one SVG file without scripts: latency by percentile, then throughput and
+//! latency over time.
 
 use hdrhistogram::Histogram;
 
@@ -11,13 +12,13 @@ const LEFT: f64 = 90.0;
 const RIGHT: f64 = 90.0;
 const COLORS: [&str; 2] = ["#1f6fb2", "#c2571a"];
 
-/// A rectangle with axes.
+/// A chart area with axes.
 struct Panel {
     top: f64,
     height: f64,
-    /// The values at its left and right end.
+    /// The range of the x axis.
     x: (f64, f64),
-    /// The values at its lower and upper end.
+    /// The range of the y axis.
     y: (f64, f64),
 }
 
@@ -71,7 +72,7 @@ impl Panel {
     }
 }
 
-/// Draws the run.
+/// Renders the run as an SVG document.
 pub(crate) fn draw(outcome: &Outcome) -> String {
     let mut out = String::new();
     put(
@@ -142,7 +143,7 @@ fn conditions(outcome: &Outcome) -> Vec<String> {
     vec![line, second]
 }
 
-/// Latency over the percentile, so that each nine more takes as much room.
+/// Plots latency by percentile, with equal width for each additional nine.
 fn percentiles(out: &mut String, streams: &[&Stream]) {
     let with_values = || streams.iter().filter(|stream| !stream.latency.is_empty());
     let most = with_values().map(|it| it.latency.len()).max().unwrap_or(1).max(10);
@@ -241,7 +242,7 @@ fn seconds(streams: &[&Stream]) -> f64 {
     streams.iter().flat_map(|it| &it.points).map(|point| point.at).fold(1.0, f64::max)
 }
 
-/// 1, 2 or 5 times a power of ten, so that some five steps reach `high`.
+/// A grid step of 1, 2 or 5 times a power of ten that reaches `high` in about five steps.
 fn nice_step(high: f64) -> f64 {
     let rough = (high / 5.0).max(1e-3);
     let power = 10f64.powf(rough.log10().floor());

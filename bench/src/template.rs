@@ -1,8 +1,8 @@
-//! Batches made of a few templates, with as little work per batch as there can be.
+//! Builds batches from a few templates, with minimal work per batch.
 //!
-//! Records of one size differ only in what is patched into them, and a batch of fewer records is the front of a
-//! larger one: so a template's bytes are built once, and a batch is a slice of them. Where records carry when they
-//! were due, or keys, the slice is copied and these are written into the copy.
+//! Records of one size differ only in the patched fields, and a smaller batch is a prefix of a
+//! larger one. Each template is therefore encoded once, and a batch is a slice of it. If records
+//! carry timestamps or keys, the slice is copied and the copy is patched.
 
 use std::iter;
 use std::rc::Rc;
@@ -18,33 +18,33 @@ use runtime::Nanos;
 use crate::payload::{KEY_BYTES, Values, key};
 use crate::{BenchError, ProducePlan};
 
-/// All templates together, about; a few, so that no two batches in a row are the same.
+/// Approximate total size of the templates. There are several so that consecutive batches differ.
 const TEMPLATES_BYTES: usize = 4 << 20;
 const TEMPLATES_MAX: usize = 4;
-/// Where the checksum stands in a header, and where what it covers begins.
+/// Offset of the CRC in the batch header.
 const CRC_AT: usize = 17;
 const CRC_COVERS_FROM: usize = 21;
-/// What a batch's length field does not count.
+/// Number of leading batch bytes that the length field does not count.
 const LENGTH_COVERS_FROM: usize = 12;
 
-/// Records that were due at the same moment.
+/// A run of records with the same due time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wait {
     pub(crate) due: Nanos,
     pub(crate) records: u32,
 }
 
-/// What a batch will hold.
+/// The contents of a batch that has not been encoded yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Draft {
     pub(crate) records: u32,
-    /// In the records' order.
+    /// Due times, in record order.
     pub(crate) waits: Vec<Wait>,
-    /// One per record, or none if they have no keys.
+    /// One key per record, or empty if records have no keys.
     pub(crate) keys: Vec<u32>,
 }
 
-/// A batch to send.
+/// An encoded batch.
 pub(crate) struct Batch {
     pub(crate) partition: u32,
     pub(crate) head: [u8; HEADER_BYTES],
@@ -53,40 +53,41 @@ pub(crate) struct Batch {
     pub(crate) waits: Vec<Wait>,
 }
 
-/// What differs from batch to batch although the records are the same.
+/// The header fields that vary between batches with identical records.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label {
     pub(crate) now_ms: i64,
-    /// Producer id, epoch and the first record's sequence; -1 each without idempotence.
+    /// Producer ID, epoch and base sequence; all -1 without idempotence.
     pub(crate) producer: (i64, i16, i32),
 }
 
-/// Makes batches. A clone shares the templates.
+/// Builds batches from templates. Clones share the templates.
 #[derive(Clone)]
 pub(crate) struct Mint {
     templates: Rc<[Template]>,
     next: usize,
     codec: Compression,
     value_bytes: usize,
-    /// What marks the records of this run, if records carry when they were due.
+    /// The ID that marks this run's records, if they carry their due time.
     run: Option<u64>,
 }
 
 struct Template {
     /// The records of a full batch.
     records: Bytes,
-    /// Where each of them ends.
+    /// The end offset of each record.
     ends: Vec<usize>,
     full: Sealed,
 }
 
-/// The records of a full batch as they are sent, and what the checksum makes of them.
+/// The encoded, possibly compressed records of a full batch, with their precomputed CRC.
 struct Sealed {
     body: Bytes,
     crc: Tail,
 }
 
-/// The checksum of a fixed tail behind any head: CRC is affine, so 33 values say what it does to every state.
+/// Precomputed CRC of a fixed suffix after any prefix. CRC is affine, so 33 values describe the
+/// suffix's effect on every state.
 struct Tail {
     zero: u32,
     columns: [u32; 32],
@@ -99,7 +100,7 @@ impl Tail {
         Self { zero, columns: std::array::from_fn(column) }
     }
 
-    /// The checksum of what gave `head`, followed by the tail.
+    /// The CRC of a prefix whose CRC is `head`, followed by the suffix.
     fn after(&self, mut head: u32) -> u32 {
         let mut crc = self.zero;
         while head != 0 {
@@ -111,7 +112,7 @@ impl Tail {
 }
 
 impl Mint {
-    /// `run` is the mark to put into records that carry when they were due.
+    /// Builds the templates. If `run` is given, records carry it together with their due time.
     pub(crate) fn new(plan: &ProducePlan, seed: u64, run: Option<u64>) -> Result<Self, BenchError> {
         let mut values = Values::new(plan.payload, seed);
         let count = (TEMPLATES_BYTES / plan.batch_bytes.max(1) as usize).clamp(1, TEMPLATES_MAX);
@@ -121,12 +122,12 @@ impl Mint {
         Ok(Self { templates, next: 0, codec: plan.compression, value_bytes, run })
     }
 
-    /// How many records a full batch has.
+    /// Number of records in a full batch.
     pub(crate) fn batch_records(&self) -> u32 {
         u32::try_from(self.templates[0].ends.len()).unwrap_or(u32::MAX)
     }
 
-    /// Makes the batch that `draft` asks for.
+    /// Encodes the batch described by `draft`.
     pub(crate) fn batch(
         &mut self,
         partition: u32,
@@ -157,13 +158,13 @@ impl Mint {
         Ok(Batch { partition, head, body, records: draft.records, waits: draft.waits })
     }
 
-    /// Writes dues and keys into the records.
+    /// Writes due times and keys into the records.
     fn patch(&self, records: &mut [u8], ends: &[usize], draft: &Draft) {
         let dues =
             draft.waits.iter().flat_map(|wait| iter::repeat_n(wait.due, wait.records as usize));
         let length_bytes = len_i32(i32::try_from(self.value_bytes).unwrap_or(i32::MAX));
         for (place, due) in dues.enumerate() {
-            // A record ends with its value and the number of its headers, which is one byte.
+            // A record ends with its value and a one-byte header count.
             let value_at = ends[place] - 1 - self.value_bytes;
             if let Some(run) = self.run {
                 records[value_at..value_at + 8].copy_from_slice(&due.get().to_le_bytes());
@@ -177,7 +178,7 @@ impl Mint {
     }
 }
 
-/// When a record was due, if it is one of the run `run`.
+/// Reads the due time from a record value, if the record belongs to `run`.
 pub(crate) fn due_of(value: &[u8], run: u64) -> Option<Nanos> {
     let (due, rest) = value.split_first_chunk::<8>()?;
     let mark = rest.first_chunk::<8>()?;
@@ -221,7 +222,7 @@ fn pack(codec: Compression, records: Bytes) -> Result<Bytes, BenchError> {
     Ok(packed.into())
 }
 
-/// A header without length and checksum. The layout stands in `protocol/src/batch/header.rs`.
+/// Builds a batch header without length and CRC. See `protocol/src/batch/header.rs` for the layout.
 fn head(records: u32, codec: Compression, label: Label) -> [u8; HEADER_BYTES] {
     let mut head = [0; HEADER_BYTES];
     let mut put = |at: usize, bytes: &[u8]| head[at..at + bytes.len()].copy_from_slice(bytes);
@@ -256,7 +257,7 @@ mod tests {
 
     const LABEL: Label = Label { now_ms: 1_700_000_000_000, producer: (7, 3, 40) };
 
-    /// Everything a broker checks, and the records of the batch.
+    /// Validates the batch as a broker would and returns its keys and values.
     fn check(batch: &Batch) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
         let bytes = [&batch.head[..], &batch.body].concat();
         let checked = RawBatch(&bytes).check_produced().unwrap();

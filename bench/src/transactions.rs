@@ -1,8 +1,8 @@
-//! Producers that write in transactions: so many records, a commit, and the next ones.
+//! Transactional producers: each sends a fixed number of records, commits, and repeats.
 //!
-//! Their batches leave by the client library, which knows what to send again when the transaction before has not quite
-//! ended. Records are due as in every other load; a record's latency counts until its transaction is committed, because
-//! nobody is to rely on it before.
+//! They use the client library, which handles retries while the previous transaction is still
+//! completing. Records are scheduled as in other loads. A record's latency lasts until its
+//! transaction commits, because consumers cannot rely on it earlier.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use crate::recorder::Shared as Stream;
 use crate::round::Round;
 use crate::{BenchError, Plan, ProducePlan};
 
-/// Different values; more would only take time to make.
+/// Number of distinct values; more would only add setup time.
 const VALUES: usize = 64;
 
-/// How long to try anything before the run fails.
+/// How long an operation is retried before the run fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long records that were due before the end may still be sent after it.
+/// How long after the end of the run overdue records may still be sent.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// A producer that has its transactional id.
+/// Creates a transactional producer and begins its first transaction.
 pub(crate) async fn connect(
     world: &World,
     config: ClusterConfig,
@@ -41,9 +41,9 @@ pub(crate) async fn connect(
         in_flight_max: produce.in_flight.min(5) as usize,
         max_block: PATIENCE,
         delivery_timeout: PATIENCE,
-        // The longest that brokers allow: at a low rate it takes long to fill one.
+        // The maximum that brokers allow, because a transaction fills slowly at a low rate.
         transaction_timeout: Duration::from_secs(900),
-        // Somebody else's run must not fence this one.
+        // A random ID, so that concurrent runs do not fence each other.
         transactional_id: Some(format!("corelog-bench-{:016x}", world.random())),
         ..ProducerConfig::default()
     };
@@ -52,7 +52,7 @@ pub(crate) async fn connect(
     Ok(producer)
 }
 
-/// One producer's part in the run.
+/// One transactional producer and its share of the load.
 pub(crate) struct Writing {
     pub(crate) producer: Producer,
     pub(crate) topic: String,
@@ -61,14 +61,14 @@ pub(crate) struct Writing {
     pub(crate) start: Nanos,
     pub(crate) keys: Option<Rc<Keys>>,
     pub(crate) round: Rc<Round>,
-    /// Records, until they are committed.
+    /// Record latencies, measured until the commit completes.
     pub(crate) produced: Stream,
-    /// Commits, from when they were asked for.
+    /// Commit latencies, measured from the commit call.
     pub(crate) committed: Stream,
 }
 
 impl Writing {
-    /// Starts its task.
+    /// Spawns the producer's task.
     pub(crate) fn start(self, world: &World, plan: &Plan) {
         let mut values = Values::new(self.plan.payload, plan.seed);
         let pool = (0..VALUES).map(|_| {
@@ -92,7 +92,7 @@ impl Writing {
         let mut count = 0;
         world.sleep_until(self.start).await;
         loop {
-            // It was begun when the producer was made, or below.
+            // The transaction was begun in `connect` or at the end of the previous iteration.
             let mut dues = Vec::with_capacity(self.plan.transaction_records as usize);
             while dues.len() < self.plan.transaction_records as usize && !self.is_over(world) {
                 let due = self.pace.due(self.start, count).unwrap_or_else(|| world.now());
@@ -130,7 +130,7 @@ impl Writing {
         let mut record = Record::to(&self.topic).value(value);
         record.key = key.as_ref().map(|key| &key[..]);
         record.partition = drawn.map(|(_, partition)| partition.cast_signed());
-        // The commit tells what became of it.
+        // A delivery failure is reported by the commit.
         drop(self.producer.send(record).await?);
         Ok(())
     }

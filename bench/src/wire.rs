@@ -1,4 +1,5 @@
-//! A bare connection in either dialect: frames out without copying record bytes, frames in.
+//! A minimal connection for the Kafka and native protocols. Requests are sent without copying
+//! record bytes.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -18,19 +19,19 @@ use runtime::{Closer, Receiver, Sender, World};
 use crate::template::Batch;
 use crate::{BenchError, ConsumePlan};
 
-/// The versions spoken. Chosen so that every broker since Kafka 2.4 knows them.
+/// The API versions used, all supported by Kafka 2.4 and later.
 const PRODUCE: Version = Version { number: 8, flexible: false };
 const FETCH: Version = Version { number: 11, flexible: false };
 const INIT_PRODUCER: Version = Version { number: 1, flexible: false };
 
 const CLIENT_ID: &str = "corelog-bench";
 const TIMEOUT_MS: i32 = 30_000;
-/// Bytes read from the socket at a time.
+/// Size of a socket read.
 const READ_BYTES: usize = 256 * 1024;
-/// Larger answers than this are not believed.
+/// Maximum accepted response size.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// The topic as both dialects name it.
+/// A topic's name (Kafka protocol) and ID (native protocol).
 #[derive(Debug, Clone)]
 pub(crate) struct Topic {
     pub(crate) name: String,
@@ -44,28 +45,29 @@ impl Topic {
     }
 }
 
-/// A connection that has been greeted.
+/// A connection that has completed its handshake.
 pub(crate) struct Line {
     pub(crate) sender: Sender,
     pub(crate) frames: Frames,
     pub(crate) writer: Writer,
 }
 
-/// Takes frames off a socket.
+/// Reads response frames from a socket.
 pub(crate) struct Frames {
     receiver: Receiver,
     buffer: BytesMut,
     dialect: Dialect,
 }
 
-/// An answer: which request's, and its bytes (Kafka: the body; native: the whole frame).
+/// A response's correlation ID and bytes: the body for Kafka, the whole frame for the native
+/// protocol.
 pub(crate) struct Answer {
     pub(crate) correlation: u64,
     pub(crate) bytes: Bytes,
 }
 
 impl Frames {
-    /// The next answer.
+    /// Reads the next response.
     pub(crate) async fn next(&mut self) -> io::Result<Answer> {
         loop {
             if let Some(answer) = self.take()? {
@@ -87,7 +89,7 @@ impl Frames {
                 Some((length, _)) => {
                     let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
                     if !(4..=ANSWER_BYTES_MAX).contains(&length) {
-                        return Err(wrong("an impossible answer length".to_owned()));
+                        return Err(wrong("invalid response length".to_owned()));
                     }
                     Some(4 + length)
                 }
@@ -114,7 +116,7 @@ impl Frames {
     }
 }
 
-/// Connects to a broker and greets it.
+/// Connects to a broker and, for the native protocol, performs the handshake.
 pub(crate) async fn connect(
     world: &World,
     addr: SocketAddr,
@@ -153,7 +155,7 @@ impl Line {
         Ok(self.frames.next().await?.bytes)
     }
 
-    /// Asks for a producer's id and epoch.
+    /// Requests a producer ID and epoch.
     pub(crate) async fn init_producer(&mut self) -> Result<(i64, i16), BenchError> {
         let refused = |code| BenchError::Refused { what: "init producer", code };
         match self.writer.dialect {
@@ -189,7 +191,7 @@ impl Line {
     }
 }
 
-/// Encodes requests and reads answers of one connection.
+/// Encodes the requests of one connection.
 pub(crate) struct Writer {
     dialect: Dialect,
     topic: Topic,
@@ -197,16 +199,16 @@ pub(crate) struct Writer {
     correlation: u64,
 }
 
-/// Requests about to leave: heads, and the bodies between them.
+/// Encoded requests ready to send: header bytes interleaved with shared batch bodies.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     heads: Vec<u8>,
-    /// Up to where in the heads, and what follows there.
+    /// Each body, with the position in `heads` at which it is inserted.
     cuts: Vec<(usize, Bytes)>,
 }
 
 impl Outgoing {
-    /// What to send, in order.
+    /// The slices to send, in order.
     pub(crate) fn slices(&self) -> Vec<IoSlice<'_>> {
         let mut at = 0;
         let mut slices = Vec::with_capacity(2 * self.cuts.len());
@@ -229,7 +231,7 @@ impl Outgoing {
 }
 
 impl Writer {
-    /// Adds a produce request; answers its correlation id.
+    /// Appends a Produce request to `out` and returns its correlation ID.
     pub(crate) fn produce(
         &mut self,
         acks: i16,
@@ -286,7 +288,7 @@ impl Writer {
         Ok(self.correlation)
     }
 
-    /// A fetch of every position.
+    /// Encodes a Fetch request for all `positions`.
     pub(crate) fn fetch(
         &mut self,
         plan: &ConsumePlan,
@@ -360,7 +362,7 @@ impl Writer {
     }
 }
 
-/// Fails if the broker refused one of a request's batches.
+/// Checks a Produce response and fails if any batch was rejected.
 pub(crate) fn check_produced(dialect: Dialect, answer: &[u8]) -> Result<(), BenchError> {
     let check = |code| match code {
         ErrorCode::None => Ok(()),
@@ -380,7 +382,7 @@ pub(crate) fn check_produced(dialect: Dialect, answer: &[u8]) -> Result<(), Benc
     }
 }
 
-/// Gives every partition's batches of a fetch answer to `each`.
+/// Calls `each` with the batches of every partition in a Fetch response.
 pub(crate) fn read_fetched(
     dialect: Dialect,
     answer: &[u8],
@@ -409,7 +411,7 @@ pub(crate) fn read_fetched(
     Ok(())
 }
 
-/// A native answer that is no refusal.
+/// Parses a native response frame and fails if it is an error response.
 fn native_frame(bytes: &[u8]) -> Result<Frame<'_>, BenchError> {
     let frame = Frame::parse(bytes).map_err(unreadable)?;
     match refusal::Refusal::read(&frame).map_err(unreadable)? {

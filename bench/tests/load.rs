@@ -1,4 +1,5 @@
-//! The load generator against a broker whose latency and rate are known: what it reports must be that.
+//! Runs the load generator against a fake broker with known latency and rate, and checks the
+//! reported values.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may fail anywhere")]
 
 use std::fs;
@@ -39,7 +40,7 @@ fn plan(produce: ProducePlan) -> Plan {
     }
 }
 
-/// A run in simulated time: the same on every machine, however loaded.
+/// Runs in simulated time, so results do not depend on the machine or its load.
 fn simulate(fake: &Rc<Fake>, plan: Plan, log: Option<Box<dyn Write>>) -> Outcome {
     try_simulate(fake, plan, log).unwrap()
 }
@@ -64,7 +65,7 @@ fn one_record_each(rate: u64, in_flight: u32) -> ProducePlan {
     ProducePlan { record_bytes: 100, batch_bytes: 200, rate, in_flight, ..ProducePlan::default() }
 }
 
-/// Whether `us` is `expected` give or take `tolerance`.
+/// Whether `us` is within `tolerance` of `expected`.
 fn near(us: f64, expected: Duration, tolerance: Duration) -> bool {
     (us - expected.as_secs_f64() * 1e6).abs() <= tolerance.as_secs_f64() * 1e6
 }
@@ -77,12 +78,13 @@ fn a_stall_is_seen_by_every_record_that_was_due_in_it() {
         fake.seen.borrow().iter().filter(|(at, _)| (4 * SECOND..5 * SECOND).contains(at)).count();
     assert!(stalled <= 6, "only the requests in flight met the stall: {stalled}");
 
-    // A tenth of the records was due in the stall and waited from nothing to a second, evenly.
+    // A tenth of the records were due during the stall, with waits spread evenly from zero to one
+    // second.
     let row = outcome.row();
     let latency = row.latency;
     assert!(near(latency.max_us, SECOND, 20 * MS), "{latency:?}");
     assert!(near(latency.p99_us, 900 * MS, 20 * MS), "{latency:?}");
-    // Half of a second times a tenth, and the ninth more that it takes to catch up at ten times the rate.
+    // The mean is 0.5 s times one tenth, plus a ninth for catching up at ten times the rate.
     assert!(near(latency.mean_us, 55 * MS, 3 * MS), "{latency:?}");
     assert!(latency.p50_us < 3_000.0, "{latency:?}");
     assert_eq!((row.records, row.unsent_records, row.unanswered_records), (10_000, 0, 0));
@@ -90,7 +92,8 @@ fn a_stall_is_seen_by_every_record_that_was_due_in_it() {
 
 #[test]
 fn measuring_from_when_it_was_sent_would_have_hidden_the_same_stall() {
-    // The control: at full speed a record is due when there is room for it, so the stall is met by one request.
+    // Control case: at full speed a record is due only when it can be sent, so just one request
+    // sees the stall.
     let fake = Fake::new(MS, 4 * SECOND..5 * SECOND);
     let latency = simulate(&fake, plan(one_record_each(0, 1)), None).row().latency;
     assert!(near(latency.max_us, SECOND, 20 * MS), "{latency:?}");
@@ -101,7 +104,7 @@ fn measuring_from_when_it_was_sent_would_have_hidden_the_same_stall() {
 fn a_stall_at_the_end_is_not_cut_off() {
     let fake = Fake::new(MS / 10, 9 * SECOND..12 * SECOND);
     let row = simulate(&fake, plan(one_record_each(1_000, 1)), None).row();
-    // A tenth was due in the last second; the first of them waited for three seconds.
+    // A tenth of the records were due in the last second; the first of them waited three seconds.
     assert!(row.latency.max_us > 990_000.0, "{:?}", row.latency);
     assert!(row.latency.p99_us > 900_000.0, "{:?}", row.latency);
     assert!(row.unsent_records > 900, "{}", row.unsent_records);
@@ -132,14 +135,14 @@ fn the_rate_is_the_one_that_was_asked_for() {
 
 #[test]
 fn at_full_speed_the_rate_is_the_brokers() {
-    // One request at a time, 10 ms each: a hundred a second on every connection.
+    // One request at a time at 10 ms each: 100 per second on each connection.
     for producers in [1, 4] {
         let fake = Fake::new(10 * MS, SECOND..SECOND);
         let produce = ProducePlan { producers, ..one_record_each(0, 3) };
         let row = simulate(&fake, plan(produce), None).row();
         let expected = 100.0 * f64::from(producers);
         assert!((row.requests_per_second / expected - 1.0).abs() < 0.02, "{row:?}");
-        // Three are in flight, so each waits for two others.
+        // With three in flight, each request waits for two others.
         assert!(near(row.latency.p50_us, 30 * MS, 3 * MS), "{:?}", row.latency);
     }
 }
@@ -150,7 +153,7 @@ fn too_high_a_rate_is_reported_and_its_records_are_not_forgotten() {
     let row = simulate(&fake, plan(one_record_each(1_000, 1)), None).row();
     assert!((row.records_per_second - 100.0).abs() < 5.0, "{}", row.records_per_second);
     assert!(row.unsent_records > 8_900, "{}", row.unsent_records);
-    // Nine of ten are still due at the end: half of all had waited for more than four seconds.
+    // Nine in ten records are still unsent at the end, so the median wait exceeds four seconds.
     assert!(row.latency.p50_us > 4_000_000.0, "{:?}", row.latency);
 }
 
@@ -171,11 +174,11 @@ fn a_transaction_has_its_records_and_its_commit_takes_as_long_as_the_broker() {
     let row = simulate(&fake, plan(ProducePlan { transaction_records: 5, ..produce }), None).row();
     let told = row.transactions.unwrap();
     assert_eq!((fake.committed.get(), row.unsent_records), (200, 0), "{row:?}");
-    // The last one was committed when the time was over.
+    // The last transaction committed after the window ended.
     assert_eq!((told.transactions, row.records), (199, 995), "{row:?}");
-    // The last record needs 10 ms, and then the end of the transaction; the network some more.
+    // 10 ms for the last record, 10 ms for EndTxn, plus network delay.
     assert!(near(told.commit.p50_us, 25 * MS, 5 * MS), "{told:?}");
-    // The first of five was due 40 ms before the last.
+    // The first of the five records was due 40 ms before the last.
     assert!(near(row.latency.p50_us, 45 * MS, 5 * MS), "{:?}", row.latency);
 }
 
@@ -188,7 +191,7 @@ fn a_broker_that_goes_away_ends_the_run_with_its_name() {
     assert!(error.to_string().contains("127.0.0.1:"), "{error}");
 }
 
-/// Keeps what is written where the test can read it.
+/// A writer that forwards its output to the test.
 struct Kept(Sender<Vec<u8>>);
 
 impl Write for Kept {
@@ -210,7 +213,7 @@ fn the_log_of_histograms_adds_up_to_the_run() {
     let text: Vec<u8> = receiver.iter().flatten().collect();
     let mut sum = Histogram::<u64>::new_with_bounds(1_000, 600_000_000_000, 3).unwrap();
     let mut intervals = 0;
-    // The title line is what Java's writer writes; readers of that family pass over it.
+    // Drop the column header line, which Java's writer also emits and Java-style readers skip.
     let lines: Vec<u8> = text
         .split_inclusive(|byte| *byte == b'\n')
         .filter(|line| !line.starts_with(b"\""))
@@ -244,7 +247,7 @@ fn a_picture_is_well_formed_and_tells_the_figures() {
             svg.matches(&format!("<{tag} ")).count() + svg.matches(&format!("<{tag}>")).count();
         assert_eq!(opened, svg.matches(&format!("</{tag}>")).count(), "{tag}");
     }
-    assert!(!svg.contains("NaN") && !svg.contains("inf"), "every point has a place");
+    assert!(!svg.contains("NaN") && !svg.contains("inf"), "all coordinates are finite");
     for word in ["99.9 %", "Throughput", "produce: p50", "500 records/s intended"] {
         assert!(svg.contains(word), "{word}");
     }
@@ -252,7 +255,7 @@ fn a_picture_is_well_formed_and_tells_the_figures() {
 
 #[test]
 fn a_known_burn_of_another_process_is_accounted() {
-    // The kernel tells this shell when it has used about one second of CPU, and then it stops.
+    // The shell stops itself on SIGXCPU, after about one second of CPU time.
     let mut burner = Command::new("sh")
         .args(["-c", "trap 'kill -STOP $$' XCPU; ulimit -S -t 1; while :; do :; done"])
         .stderr(Stdio::null())
@@ -263,7 +266,7 @@ fn a_known_burn_of_another_process_is_accounted() {
         thread::yield_now();
     }
     let last = Usage::of(burner.id()).unwrap();
-    // What the scheduler counted, in nanoseconds.
+    // The scheduler's own count, in nanoseconds.
     let ran: f64 = about("schedstat").split(' ').next().unwrap().parse().unwrap();
     burner.kill().unwrap();
     burner.wait().unwrap();

@@ -1,7 +1,8 @@
-//! What a broker is told when it starts: addresses, directory, memory, limits and defaults; and what it answers.
+//! The broker's startup configuration (addresses, data directory, memory, limits and defaults) and
+//! the results of starting.
 //!
-//! Every value can come from a TOML file ([`FileConfig`]); command line flags override it. Unknown
-//! keys are errors, because a misspelt `retention` must not be silently ignored.
+//! Every value can be set in a TOML file ([`FileConfig`]); command line flags override the file.
+//! Unknown keys are errors, because a misspelt `retention` must not be silently ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,96 +27,102 @@ pub use listeners::{
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 
-/// A user of the configuration file.
+/// A SCRAM user defined in the configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct FileUser {
-    /// The file that the password is in.
+    /// Path of the file that contains the password.
     pub password_file: PathBuf,
 }
 
-/// Why a configuration cannot be used.
+/// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file is not TOML, or has a key nobody knows.
+    /// The file is not valid TOML or contains an unknown key.
     #[error("{0}")]
     Syntax(#[from] toml::de::Error),
-    /// A size such as `64MiB` could not be read.
+    /// A size such as `64MiB` could not be parsed.
     #[error("'{0}' is not a size: write a number of bytes, or a number with KiB, MiB, GiB or TiB")]
     Size(String),
-    /// An address such as `127.0.0.1:9092` could not be read.
+    /// An address such as `127.0.0.1:9092` could not be parsed.
     #[error("'{value}' is not an address of the form HOST:PORT: {reason}")]
     Address { value: String, reason: String },
-    /// It is not clear who may do what.
+    /// The authorization settings are invalid or inconsistent.
     #[error("{0}")]
     Authorization(String),
 }
 
-/// A broker's settings as they are meant, after file and flags were merged.
+/// A broker's effective configuration, after merging the file and the flags.
 #[derive(Debug, Clone)]
 pub struct BrokerConfig {
-    /// The id by which clients know this broker.
+    /// The broker's id, as in Kafka's `broker.id`.
     pub broker_id: BrokerId,
-    /// The cluster whose coordinators decide.
+    /// How to reach the cluster's coordinators.
     pub membership: Membership,
-    /// The cluster this broker must belong to; without one, the coordinators are asked for theirs.
+    /// The expected cluster id. If `None`, the id is fetched from the coordinators.
     pub cluster_id: Option<String>,
-    /// The data directory. Created when it does not exist.
+    /// The data directory. Created if it does not exist.
     pub dir: PathBuf,
-    /// Where Kafka clients connect.
+    /// Address of the default Kafka listener.
     pub kafka: SocketAddr,
-    /// Where native clients connect.
+    /// Address of the native protocol listener.
     pub native: SocketAddr,
-    /// Where `/metrics` and `/health` are served.
+    /// Address of the HTTP listener for `/metrics` and `/health`.
     pub admin: SocketAddr,
-    /// Where else Kafka clients connect.
+    /// Additional client listeners.
     pub listeners: Vec<ListenerConfig>,
-    /// Users who get a password at the start, if they have none.
+    /// Users whose SCRAM credentials are created at startup if they have none, with their
+    /// passwords.
     pub users: Vec<(String, Secret)>,
-    /// What Kafka clients are told to connect to, when it differs from `kafka`.
+    /// Host and port advertised to Kafka clients, if different from `kafka`.
     pub advertise: Option<(String, u16)>,
-    /// What native clients and other brokers are told to connect to, when it is not the host of `advertise`, or `native`.
+    /// Host and port advertised to native clients and other brokers. Defaults to the host of
+    /// `advertise`, or else to `native`.
     pub advertise_native: Option<(String, u16)>,
-    /// The rack named to clients, if any.
+    /// The broker's rack, as in Kafka's `broker.rack`.
     pub rack: Option<String>,
-    /// How many cores serve. One executor, journal and cache each.
+    /// Number of shards. Each uses one core and has its own executor, journal and cache.
     pub shards: usize,
-    /// How the kernel is asked for I/O; by default io_uring, or epoll where that is forbidden.
+    /// The I/O backend. Defaults to io_uring, or to epoll where io_uring is not permitted.
     pub io: Option<Io>,
-    /// Bytes of memory for caches, over all shards.
+    /// Cache memory across all shards, in bytes.
     pub memory_bytes: u64,
     /// The journal's configured size per shard, in bytes.
     pub journal_bytes: u64,
-    /// Everything on disk is read and verified this often, as far as 2 % of the time allow; never if `None`.
+    /// Interval at which all data on disk is read and verified, using at most 2% of the time.
+    /// `None` disables scrubbing.
     pub scrub_interval: Option<Duration>,
-    /// Accept a file system that cannot keep data (tmpfs).
+    /// Accept a non-durable file system such as tmpfs.
     pub any_file_system: bool,
-    /// Broker-wide Kafka settings by Kafka's names, e.g. `log.retention.ms`.
+    /// Broker-wide settings under their Kafka names, e.g. `log.retention.ms`.
     pub kafka_settings: BTreeMap<String, String>,
-    /// Who may do what is decided by rules; without them everybody may do everything.
+    /// ACL authorization settings. If `None`, every operation is allowed.
     pub authorization: Option<Authorization>,
-    /// What a stranger may use up.
+    /// Limits on the resources that clients can consume.
     pub limits: Limits,
-    /// Sizes inside the store, which simulations make tiny.
+    /// Internal sizes of the store; simulations set them very small.
     pub tuning: Tuning,
 }
 
 impl BrokerConfig {
-    /// How long a login holds at most (`connections.max.reauth.ms`); for as long as its connection if nothing is said.
+    /// Maximum lifetime of a SASL session (`connections.max.reauth.ms`). `None` if the session
+    /// lasts as long as its connection.
     pub(crate) fn reauth_max(&self) -> Option<Duration> {
         let millis = self.kafka_settings.get("connections.max.reauth.ms")?.trim().parse().ok()?;
         (millis > 0).then(|| Duration::from_millis(millis))
     }
 
-    /// What clients are told of one of the other listeners, which listens `at` an address.
+    /// Returns the advertised host and port of an additional listener bound to `at`.
     pub(crate) fn advertised_at(&self, listener: &ListenerConfig, at: SocketAddr) -> (String, u16) {
         let by_name = || self.advertise.as_ref().map(|(host, _)| (host.clone(), at.port()));
         listener.advertise.clone().or_else(by_name).unwrap_or_else(|| reachable(at))
     }
 
-    /// Host and port that Kafka clients are told, and those that native clients and other brokers are told, of a broker that
-    /// listens here. Who reaches one of the listeners by a name reaches the other by it, too. An address of all interfaces is
-    /// none that anybody can connect to.
+    /// Returns the advertised host and port of the Kafka listener and of the native listener, given
+    /// their bound addresses.
+    ///
+    /// The native listener defaults to the advertised Kafka host name. A wildcard address is never
+    /// advertised, because clients cannot connect to it.
     pub(crate) fn advertised(
         &self,
         kafka: SocketAddr,
@@ -129,18 +136,18 @@ impl BrokerConfig {
     }
 }
 
-/// How it is decided who may do what, beside the rules that the cluster keeps (Kafka's ACLs).
+/// Authorizer settings that complement the ACLs stored in the cluster metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Authorization {
-    /// Principals such as `User:admin` who may do everything, whatever the rules say.
+    /// Principals such as `User:admin` that may perform any operation regardless of ACLs.
     pub super_users: BTreeSet<String>,
-    /// What no rule is about, everybody may use.
+    /// Allows all access to a resource that no ACL matches.
     pub allow_everyone_if_no_acl_found: bool,
-    /// The audit log goes to an internal topic, too.
+    /// Also writes the audit log to an internal topic.
     pub audit_topic: bool,
 }
 
-/// The address itself, unless it stands for all of a machine's.
+/// Returns `at` as host and port, replacing a wildcard address with `localhost`.
 fn reachable(at: SocketAddr) -> (String, u16) {
     match at.ip().is_unspecified() {
         true => ("localhost".to_owned(), at.port()),
@@ -151,80 +158,85 @@ fn reachable(at: SocketAddr) -> (String, u16) {
 /// How a broker reaches its cluster.
 #[derive(Debug, Clone)]
 pub struct Membership {
-    /// The coordinators' addresses, `HOST:PORT`. One that answers is enough.
+    /// The coordinators' addresses as `HOST:PORT`. One reachable coordinator is enough.
     pub coordinators: Vec<String>,
-    /// One of them runs in this process, and has the same settings.
+    /// Whether a coordinator runs in this process, with the same settings.
     pub has_companion: bool,
-    /// By what members know each other. Without it whoever reaches `native` or a coordinator is taken for one.
+    /// Mutual TLS between nodes. If `None`, any peer that connects to the native listener or to a
+    /// coordinator is trusted as a node.
     pub members: Option<Members>,
 }
 
 impl Membership {
-    /// What is shown to other members, and expected of them.
+    /// Returns this node's TLS identity and the CA used to verify other nodes.
     pub(crate) fn trust(&self) -> Option<Trust> {
         self.members.as_ref().map(|members| members.trust.clone())
     }
 }
 
-/// `[members]` of the files of brokers and coordinators.
+/// The `[members]` section of a broker's or coordinator's configuration file: mutual TLS between
+/// nodes.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct FileMembers {
-    /// The authority that signs for the members of this cluster and for nobody else, in PEM.
+    /// PEM file of the CA that signs the certificates of this cluster's nodes. It must not sign any
+    /// others.
     pub ca: PathBuf,
-    /// This member's certificate.
+    /// PEM file of this node's certificate.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// PEM file of this node's private key.
     pub key: PathBuf,
 }
 
-/// Bounds on what connections and requests may use. Per shard unless the name says otherwise.
+/// Resource limits for connections and requests. Each applies per shard unless stated otherwise.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Limits {
     /// The largest request frame, in bytes (Kafka's `socket.request.max.bytes`).
     pub request_max_bytes: u32,
-    /// Memory for requests that were begun and not yet answered, in bytes.
+    /// Memory for requests that are being received or processed, in bytes.
     pub request_memory_bytes: u64,
     /// Memory for fetch responses being built or sent, in bytes.
     pub fetch_memory_bytes: u64,
-    /// The largest fetch response, in bytes, whatever the client asks.
+    /// Maximum size of a fetch response, in bytes, regardless of the request's limit.
     pub fetch_max_bytes: u32,
-    /// Answers a connection may owe before it is read no further.
+    /// Number of pending responses at which the broker stops reading from a connection.
     pub connection_in_flight_max: usize,
-    /// Bytes of answers a connection may owe before it is read no further.
+    /// Bytes of pending responses at which the broker stops reading from a connection.
     pub connection_pending_bytes: usize,
-    /// Connections to this broker, over all shards.
+    /// Maximum number of connections to this broker, across all shards.
     pub connections_max: usize,
-    /// Connections from one address, over all shards.
+    /// Maximum number of connections from one IP address, across all shards.
     pub connections_per_ip_max: usize,
-    /// New connections a shard accepts per second.
+    /// Maximum number of new connections that a shard accepts per second.
     pub connections_per_second: u32,
-    /// A connection without a request for so long is closed, in milliseconds.
+    /// Time without a request after which a connection is closed, in milliseconds.
     pub idle_ms: u64,
-    /// A frame must be complete after so long, in milliseconds.
+    /// Time allowed for receiving one complete frame, in milliseconds.
     pub frame_ms: u64,
-    /// A client that must prove who it is has so long for it, in milliseconds.
+    /// Time allowed for a client to authenticate, in milliseconds.
+    #[serde(alias = "login-ms")]
     pub login_ms: u64,
-    /// Fetches waiting for records.
+    /// Maximum number of fetches waiting for records.
     pub waiting_fetches_max: usize,
-    /// Partitions one shard owns at most.
+    /// Maximum number of partitions that one shard owns.
     pub partitions_max: usize,
-    /// Consumer groups of this broker, over all shards.
+    /// Maximum number of consumer groups on this broker, across all shards.
     pub groups_max: usize,
-    /// Transactional ids whose coordinator this broker is, over all shards.
+    /// Maximum number of transactional ids that this broker coordinates, across all shards.
     pub transactional_ids_max: usize,
-    /// Transactions that are open.
+    /// Maximum number of open transactions.
     pub open_transactions_max: usize,
-    /// Those of one user who has a name.
+    /// Maximum number of open transactions per authenticated user.
     pub open_transactions_per_user_max: usize,
-    /// Commits of offsets that one group may make a second; 0 is no limit.
+    /// Maximum offset commits per second for one group; 0 means unlimited.
     pub group_commits_per_second: u32,
-    /// New producer ids a minute; 0 is no limit.
+    /// Maximum number of new producer ids per minute; 0 means unlimited.
     pub producer_ids_per_minute: u32,
-    /// Idempotent producers that the partitions of a shard remember.
+    /// Maximum number of idempotent producers tracked by the partitions of a shard.
     pub producers_max: usize,
-    /// Partitions that clients may create and delete a second (KIP-599); 0 is no limit.
+    /// Maximum number of partitions that clients may create and delete per second (KIP-599); 0
+    /// means unlimited.
     pub partition_changes_per_second: u32,
 }
 
@@ -258,12 +270,12 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How long a connection may stay silent.
+    /// How long a connection may be idle before it is closed.
     pub fn idle(&self) -> Duration {
         Duration::from_millis(self.idle_ms)
     }
 
-    /// How long a client may take to prove who it is.
+    /// How long a client may take to authenticate.
     pub fn login(&self) -> Duration {
         Duration::from_millis(self.login_ms)
     }
@@ -291,57 +303,59 @@ impl Limits {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct FileConfig {
-    /// The cluster this broker must belong to.
+    /// The id of the cluster that this broker must belong to.
     pub cluster_id: Option<String>,
-    /// This broker's number in its cluster.
+    /// This broker's id.
     pub id: Option<i32>,
-    /// The coordinators of its cluster, `HOST:PORT` each.
+    /// The coordinators' addresses, each as `HOST:PORT`.
     pub coordinators: Vec<String>,
-    /// Where other coordinators and brokers reach the coordinator of `corelog dev`, `HOST:PORT`.
+    /// Address of the coordinator embedded in `corelog dev`, as `HOST:PORT`, for other coordinators
+    /// and brokers.
     pub coordinator: Option<String>,
     /// The data directory.
     pub dir: Option<PathBuf>,
-    /// Accept a file system that cannot keep data (tmpfs).
+    /// Accept a non-durable file system such as tmpfs.
     pub any_file_system: bool,
-    /// Where Kafka clients connect, `HOST:PORT`.
+    /// Address of the default Kafka listener, as `HOST:PORT`.
     pub kafka: Option<String>,
-    /// Where native clients connect, `HOST:PORT`.
+    /// Address of the native protocol listener, as `HOST:PORT`.
     pub native: Option<String>,
-    /// Where metrics and health are served, `HOST:PORT`.
+    /// Address of the metrics and health endpoints, as `HOST:PORT`.
     pub admin: Option<String>,
-    /// What clients are told to connect to, `HOST:PORT`.
+    /// Address advertised to clients, as `HOST:PORT`.
     pub advertise: Option<String>,
-    /// The rack named to clients.
+    /// The broker's rack, as in Kafka's `broker.rack`.
     pub rack: Option<String>,
-    /// Where else Kafka clients connect, and what is asked of them there.
+    /// Additional client listeners and their security settings.
     pub listeners: Vec<FileListener>,
-    /// Users who get a password at the start, if they have none, by name.
+    /// Users whose SCRAM credentials are created at startup if they have none, keyed by user name.
     pub users: BTreeMap<String, FileUser>,
-    /// By what the members of the cluster know each other.
+    /// Mutual TLS between the nodes of the cluster.
     pub members: Option<FileMembers>,
-    /// How many cores serve.
+    /// Number of shards, one per core.
     pub shards: Option<usize>,
-    /// How the kernel is asked for I/O: `uring` or `epoll`.
+    /// The I/O backend: `uring` or `epoll`.
     pub io: Option<String>,
     /// Memory for caches, e.g. `2GiB`.
     pub memory: Option<String>,
     /// Journal size per shard, e.g. `512MiB`.
     pub journal: Option<String>,
-    /// Least time between two small writes of a shard's journal, in milliseconds. Default: 0.
+    /// Minimum time between two small writes to a shard's journal, in milliseconds. Default: 0.
     pub journal_interval_ms: Option<u8>,
-    /// How often everything on disk is read and verified, in hours; 0 is never. Default: 24.
+    /// Interval at which all data on disk is read and verified, in hours; 0 disables scrubbing.
+    /// Default: 24.
     pub scrub_hours: Option<u32>,
-    /// Broker-wide Kafka settings, by Kafka's names.
+    /// Broker-wide settings under their Kafka names.
     pub defaults: BTreeMap<String, toml::Value>,
-    /// By what it is decided who may do what: `acl`, or nothing, and everybody may do everything.
+    /// Set to `acl` to enforce ACLs. If unset, every operation is allowed.
     pub authorization: Option<String>,
-    /// Principals who may do everything, such as `User:admin`.
+    /// Principals that may perform any operation, such as `User:admin`.
     pub super_users: Vec<String>,
-    /// Whether everybody may use what no rule is about.
+    /// Whether to allow all access to a resource that no ACL matches.
     pub allow_everyone_if_no_acl_found: bool,
-    /// Whether the audit log goes to the topic `__corelog_audit`, too.
+    /// Whether the audit log is also written to the topic `__corelog_audit`.
     pub audit_topic: bool,
-    /// Bounds on what strangers may use.
+    /// Limits on the resources that clients can consume.
     pub limits: Limits,
     /// The keys that the file sets under `[limits]`. Others may be derived from the machine.
     #[serde(skip)]
@@ -349,11 +363,13 @@ pub struct FileConfig {
 }
 
 impl FileConfig {
-    /// Reads a file's text.
+    /// Parses the contents of a configuration file.
     ///
     /// # Errors
-    /// [`ConfigError::Syntax`] with line and key when the text is not TOML or a key is unknown.
-    // So it is compiled in `cli`, which is optimized less: 200 KB of code that runs once.
+    /// Returns [`ConfigError::Syntax`], with line and key, if the text is not valid TOML or a key
+    /// is unknown.
+    // Inlined so that it is compiled in `cli`, which is optimized less: it is 200 KB of code that
+    // runs once.
     #[inline]
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let file: Self = toml::from_str(text)?;
@@ -363,22 +379,23 @@ impl FileConfig {
         Ok(Self { explicit_limits, ..file })
     }
 
-    /// What `scrub-hours` means.
+    /// Returns the interval set by `scrub-hours`, or `None` if scrubbing is disabled.
     pub fn scrub_interval(&self) -> Option<Duration> {
         let hours = self.scrub_hours.unwrap_or(24);
         (hours > 0).then(|| Duration::from_secs(u64::from(hours) * 3600))
     }
 
-    /// What `authorization` and the keys that belong to it mean.
+    /// Returns the validated authorization settings, or `None` if authorization is disabled.
     ///
     /// # Errors
-    /// [`ConfigError::Authorization`] when it is another word, super users are no principals, or are named without it.
+    /// Returns [`ConfigError::Authorization`] if `authorization` is not `acl`, a super user is not
+    /// a valid principal, or a dependent key is set without `authorization`.
     pub fn authorization(&self) -> Result<Option<Authorization>, ConfigError> {
         let wrong = |what: String| Err(ConfigError::Authorization(what));
         match self.authorization.as_deref() {
             Some("acl") => {}
             Some(other) => {
-                return wrong(format!("authorization = {other:?} is unknown; there is \"acl\""));
+                return wrong(format!("authorization = {other:?} is unknown; the only supported value is \"acl\""));
             }
             None if !self.super_users.is_empty() || self.allow_everyone_if_no_acl_found => {
                 let what = "without authorization = \"acl\" all operations are allowed, and super-users and \
@@ -405,7 +422,7 @@ impl FileConfig {
         }))
     }
 
-    /// The `[defaults]` table with every value as the text Kafka would carry.
+    /// Returns the `[defaults]` table with every value converted to a string, as in Kafka.
     pub fn settings(&self) -> BTreeMap<String, String> {
         self.defaults
             .iter()
@@ -420,10 +437,11 @@ impl FileConfig {
     }
 }
 
-/// Reads a size: plain bytes, or with a binary unit (`KiB`, `MiB`, `GiB`, `TiB`; `K`, `M`, `G`, `T`).
+/// Parses a size: plain bytes, or a number with a binary unit (`KiB`, `MiB`, `GiB`, `TiB`; `K`,
+/// `M`, `G`, `T`).
 ///
 /// # Errors
-/// [`ConfigError::Size`] when the text is no size or does not fit 64 bits.
+/// Returns [`ConfigError::Size`] if the text is not a size or overflows 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, ConfigError> {
     let wrong = || ConfigError::Size(text.to_owned());
     let trimmed = text.trim();
@@ -441,10 +459,10 @@ pub fn parse_size(text: &str) -> Result<u64, ConfigError> {
     number.checked_mul(factor).ok_or_else(wrong)
 }
 
-/// Splits `HOST:PORT` as it is told to clients; the host is not looked up.
+/// Splits an advertised `HOST:PORT` without resolving the host.
 ///
 /// # Errors
-/// [`ConfigError::Address`] when there is no port or no host.
+/// Returns [`ConfigError::Address`] if the host or port is missing or invalid.
 pub fn parse_advertised(value: &str) -> Result<(String, u16), ConfigError> {
     let wrong =
         |reason: &str| ConfigError::Address { value: value.to_owned(), reason: reason.into() };
@@ -459,10 +477,10 @@ pub fn parse_advertised(value: &str) -> Result<(String, u16), ConfigError> {
     Ok((host.to_owned(), port))
 }
 
-/// Why a broker did not start, in one line for people.
+/// Why a broker failed to start. Displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A port is in use, or the address is not this machine's.
+    /// A port is in use, or the address does not belong to this machine.
     #[error("cannot listen for {what}: {error}")]
     Port { what: &'static str, error: io::Error },
     /// One of `[[listeners]]` cannot be opened.
@@ -474,10 +492,10 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error("data directory {}: {reason}", dir.display())]
     Directory { dir: PathBuf, reason: String },
-    /// The cluster has agreed on formats that this program does not know.
+    /// The cluster uses a format level that this release does not support.
     #[error("the cluster's {0}")]
     Formats(String),
-    /// A broker-wide setting is unknown or has a value that it cannot have.
+    /// A broker-wide setting is unknown or has an invalid value.
     #[error("{0}")]
     Settings(String),
     /// A shard could not start.
@@ -485,22 +503,22 @@ pub enum StartError {
     Shard(String),
 }
 
-/// Where a broker serves.
+/// The bound addresses and identity of a running broker.
 #[derive(Debug, Clone)]
 pub struct Serving {
-    /// Kafka clients.
+    /// Address of the default Kafka listener.
     pub kafka: SocketAddr,
-    /// Native clients.
+    /// Address of the native protocol listener.
     pub native: SocketAddr,
-    /// Metrics and health.
+    /// Address of the metrics and health endpoints.
     pub admin: SocketAddr,
-    /// The other listeners, by name.
+    /// Name and address of each additional listener.
     pub listeners: Vec<(String, SocketAddr)>,
     /// The cluster's id.
     pub cluster_id: String,
-    /// Shards, one per core.
+    /// Number of shards, one per core.
     pub shards: usize,
-    /// How the first shard asks the kernel for I/O; nothing if the machine is simulated.
+    /// The I/O backend of the first shard; `None` in a simulation.
     pub io: Option<Io>,
 }
 

@@ -1,9 +1,10 @@
 //! The broker: shards that serve partitions to Kafka clients and native clients.
 //!
-//! [`run`] starts one from a [`config::BrokerConfig`] and returns when it was told to stop; [`serve`] does the same on
-//! simulated machines.
+//! [`run`] starts a broker from a [`config::BrokerConfig`] and returns after it has shut down;
+//! [`serve`] does the same on simulated machines.
 //!
-//! The parts stand here from the top down: each uses those below it and none above (`ci/src/layers.rs`).
+//! The modules are listed from the top layer down: each may use only those below it
+//! (`ci/src/layers.rs`).
 
 /// Starting and stopping.
 mod lifecycle {
@@ -31,7 +32,7 @@ mod server {
     pub(crate) mod rights;
 }
 
-/// This broker in its cluster: what the controller has decided arrives and takes effect.
+/// Cluster membership: fetches metadata from the controller and applies it on this broker.
 mod cluster {
     pub(crate) mod apply;
     pub(crate) mod inventory;
@@ -39,8 +40,8 @@ mod cluster {
     pub(crate) mod quorum;
 }
 
-/// State machines that live in partitions of internal topics: Kafka's coordinators of groups, share groups and transactions. The coordinators that manage the
-/// cluster are a crate of their own.
+/// State machines stored in partitions of internal topics: Kafka's group, share and transaction
+/// coordinators. The Raft coordinators that manage the cluster are in a separate crate.
 mod coordinators {
     pub(crate) mod engine;
     pub(crate) mod groups;
@@ -49,7 +50,7 @@ mod coordinators {
     pub(crate) mod transactions;
 }
 
-/// Requests to the controller of the cluster: topics, configs, producer ids.
+/// The controller's client: requests for topics, configs and producer ids.
 mod controller {
     pub(crate) mod audit_topic;
     pub(crate) mod configs;
@@ -58,7 +59,7 @@ mod controller {
     pub(crate) mod topics;
 }
 
-/// The partitions that are led or followed here: append, read, replicate.
+/// The partitions that this broker leads or follows: append, read, replicate.
 mod partitions {
     pub(crate) mod answer;
     pub(crate) mod append;

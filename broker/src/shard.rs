@@ -1,7 +1,7 @@
-//! Everything one core owns: its logs, its connections, its copy of the metadata.
+//! The state that one core owns: its logs, its connections and its copy of the metadata.
 //!
-//! A shard is one thread. Nothing here is shared with another core; whoever needs a partition of
-//! another shard sends it work ([`Shard::on`]) and awaits the answer.
+//! A shard is one thread and shares none of this state. To access a partition of another shard, a
+//! task sends a closure to that shard ([`Shard::on`]) and awaits the result.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -51,36 +51,36 @@ pub(crate) mod who;
 
 pub(crate) type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// How long a produce waits for room before it is refused.
+/// How long a produce waits for store capacity before it is rejected, if the disk is full.
 const ROOM_PATIENCE: Duration = Duration::from_millis(500);
-/// How much longer when it is only slow.
+/// Additional wait for store capacity if the disk is slow but not full.
 const ROOM_PATIENCE_BUSY: Duration = Duration::from_secs(10);
 
-/// Work sent to another shard. It is called there in the order sent; the future it gives runs
-/// beside the others.
+/// A closure sent to another shard. Closures are called in the order sent; the futures they return
+/// run concurrently.
 type Work = Box<dyn FnOnce(Rc<Shard>) -> LocalFuture<Box<dyn Any + Send>> + Send>;
 
-/// What travels between shards.
+/// A cross-shard message.
 pub(crate) enum Mail {
-    /// Do this and return what it gives.
+    /// A request to run `work` and return its result.
     Call { token: u64, work: Work },
-    /// What a call gave.
+    /// The result of a call.
     Return { token: u64, value: Box<dyn Any + Send> },
 }
 
-/// The asked shard has stopped, or answered with something else than was asked.
+/// The target shard has stopped, or returned a value of an unexpected type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the shard that owns the partition has stopped")]
 pub(crate) struct Gone;
 
 impl Gone {
-    /// What a client is told: try again, elsewhere or later.
+    /// The retriable error code to return to the client.
     pub(crate) const fn code(self) -> ErrorCode {
         ErrorCode::NotLeaderOrFollower
     }
 }
 
-/// One core's share of a broker.
+/// The part of a broker that runs on one core.
 pub(crate) struct Shard {
     core: ShardCore,
     pub(crate) network: Network,
@@ -88,19 +88,19 @@ pub(crate) struct Shard {
     mailbox: Mailbox,
     shutdown: Shutdown,
     pub(crate) store: Store,
-    /// What the start found.
+    /// Data loss detected during recovery at startup.
     pub(crate) loss: Loss,
     pub(crate) producer_ids: ProducerIds,
-    /// The consumer groups that live here.
+    /// The group coordinator for the groups that this shard owns.
     pub(crate) groups: Groups,
-    /// What share groups know of partitions that are led here.
+    /// Share group state for the partitions that this shard leads.
     pub(crate) shares: Shares,
-    /// The transactional ids that live here.
+    /// The transaction coordinator for the transactional ids that this shard owns.
     pub(crate) transactions: Transactions,
-    /// What the audit log was told of late.
+    /// The audit log's rate limiters and queue.
     pub(crate) audit: Audit,
     partitions: RefCell<Map<TopicPartition, Rc<Partition>>>,
-    /// What is copied from here and to here.
+    /// Leader-side and follower-side replication state.
     pub(crate) replication: Replication,
     link: RefCell<Option<Rc<Link>>>,
 }
@@ -134,30 +134,30 @@ impl ShardCore {
 /// A shard's listeners and connections, and the resources that its connections share.
 pub(crate) struct Network {
     pub(crate) connections: Registry,
-    /// Whose turn it is to compute a step of a TLS handshake: one at a time, between other work.
+    /// Limits TLS handshake computation to one step at a time, interleaved with other work.
     pub(crate) handshakes: Semaphore,
-    /// Who has failed to log in, and who may try.
+    /// Tracks failed authentications and limits concurrent password hashing.
     pub(crate) logins: Logins,
-    /// The listeners, as connections see them.
+    /// The security settings of each open listener.
     pub(crate) doors: RefCell<Vec<Rc<listener::Listener>>>,
     pub(crate) listeners: RefCell<Vec<Rc<Listener>>>,
-    /// Bytes that large requests may take while they arrive.
+    /// Memory budget for large requests while they are being received, in bytes.
     pub(crate) request_memory: Semaphore,
-    /// What is left of clients' quotas, over all shards.
+    /// Client quota budgets, shared by all shards.
     pub(crate) budgets: Arc<Budgets>,
-    /// Connections to other brokers, for what is asked of them in Kafka's words.
+    /// Connections to other brokers for tunneled Kafka requests.
     pub(crate) peers: Peers,
-    /// Writes the heads of native answers, one at a time.
+    /// Reusable encoder for the heads of native responses.
     pub(crate) encoder: RefCell<Encoder>,
 }
 
 /// The fetch requests in progress on a shard.
 pub(crate) struct Reads {
-    /// Bytes that fetched records may take until they are sent.
+    /// Memory budget for fetched records until they are sent, in bytes.
     pub(crate) fetch_memory: Semaphore,
-    /// Fetches that wait for records now.
+    /// Number of fetches currently waiting for records.
     pub(crate) waiting_fetches: Cell<usize>,
-    /// Those of other shards that wait for records here.
+    /// Fetches from other shards that are waiting for this shard's records.
     pub(crate) away_waits: Waits,
 }
 
@@ -173,28 +173,31 @@ struct Mailbox {
 struct Shutdown {
     stopping: Cell<bool>,
     stopped: Notify,
-    /// Others have taken over what this broker led, or will not: see [`Shard::let_others_stop`].
+    /// Whether controlled shutdown has finished or been abandoned: see
+    /// [`Shard::release_other_shards`].
     may_stop: Cell<bool>,
     drained: Cell<usize>,
-    /// One of the two changed.
+    /// Notified when `drained` or `may_stop` changes.
     others_changed: Notify,
-    /// Why the broker cannot go on, if it cannot.
+    /// The fatal error that stops the broker, if any.
     failure: RefCell<Option<String>>,
     failed: Notify,
 }
 
-/// What a start found lost that had been durable.
+/// Loss of durable data, detected during recovery.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Loss {
-    /// Something is: nothing is tidied away on the word of a store then.
+    /// Whether anything was lost. If so, the store's contents are not used to decide what to clean
+    /// up.
     pub(crate) is_any: bool,
-    /// Any of these may be without its last records, or have some that were cut off. Other logs that were
-    /// hit know it.
+    /// Logs that may be missing their last records or still contain truncated ones. Other affected
+    /// logs track their own loss.
     pub(crate) doubtful: BTreeSet<TopicPartition>,
 }
 
 impl Loss {
-    /// Takes in what a journal said; `logs` are those it has if it lost groups.
+    /// Adds a journal's recovery report. `logs` are the journal's logs, which all become suspect if
+    /// it lost journal groups.
     pub(crate) fn add(
         &mut self,
         report: &RecoveryReport,
@@ -207,7 +210,7 @@ impl Loss {
     }
 }
 
-/// What a shard is made of.
+/// The inputs of [`Shard::new`].
 pub(crate) struct Parts {
     pub(crate) id: ShardId,
     pub(crate) world: World,
@@ -223,7 +226,7 @@ pub(crate) struct Parts {
 }
 
 impl Shard {
-    /// Puts the parts together. Nothing runs yet: see [`Shard::serve_mail`].
+    /// Creates the shard without starting any task: see [`Shard::serve_messages`].
     pub(crate) fn new(parts: Parts) -> Rc<Self> {
         Rc::new(Self {
             network: Network {
@@ -278,17 +281,17 @@ impl Shard {
         })
     }
 
-    /// How many shards this broker has.
+    /// The number of shards of this broker.
     pub(crate) fn count(&self) -> usize {
         self.mailbox.count
     }
 
-    /// Whether the broker is going down: new requests are not begun.
+    /// Returns true once shutdown has begun and no new requests are started.
     pub(crate) fn is_stopping(&self) -> bool {
         self.shutdown.stopping.get()
     }
 
-    /// No further requests are begun from here on.
+    /// Begins shutdown: no further requests are started.
     pub(crate) fn stop(&self) {
         self.shutdown.stopping.set(true);
         self.shutdown.stopped.notify_all();
@@ -302,13 +305,13 @@ impl Shard {
         }
     }
 
-    /// The broker cannot go on, and ends: others take over what it leads.
+    /// Reports a fatal error. The broker shuts down and other brokers take over its partitions.
     pub(crate) fn fail(&self, why: &dyn std::fmt::Display) {
         self.shutdown.failure.borrow_mut().get_or_insert(why.to_string());
         self.shutdown.failed.notify_all();
     }
 
-    /// Waits for [`Self::fail`]; says why.
+    /// Waits for [`Self::fail`] and returns the reason.
     pub(crate) async fn until_failed(&self) -> String {
         loop {
             let failed = self.shutdown.failed.notified();
@@ -319,35 +322,37 @@ impl Shard {
         }
     }
 
-    /// Requests to the controller go there from here on. For shard 0.
+    /// Sets the link to the controller. Called on shard 0.
     pub(crate) fn install(&self, link: Rc<Link>) {
         *self.link.borrow_mut() = Some(link);
     }
 
-    /// The link to the controller, on shard 0 once it has started.
+    /// The link to the controller; present on shard 0 once it has started.
     pub(crate) fn link(&self) -> Option<Rc<Link>> {
         self.link.borrow().clone()
     }
 
-    /// Has the other shards stop serving: nobody counts on this broker any more. For shard 0, which leaves the cluster.
+    /// Lets the other shards stop serving. Called on shard 0 after controlled shutdown.
     pub(crate) fn let_others_stop(self: &Rc<Self>) {
         self.tell_others(|there| there.shutdown.may_stop.set(true));
     }
 
-    /// Waits for [`Self::let_others_stop`].
+    /// Waits for [`Self::release_other_shards`].
     pub(crate) async fn until_let_go(&self) {
         while !self.shutdown.may_stop.get() {
             self.shutdown.others_changed.notified().await;
         }
     }
 
-    /// This shard has answered its clients and needs the others no more.
+    /// Notifies the other shards that this shard has responded to all its clients and no longer
+    /// needs them.
     pub(crate) async fn say_drained(self: &Rc<Self>) {
         self.tell_others(|there| there.shutdown.drained.set(there.shutdown.drained.get() + 1));
         self.mailbox.mesh.flushed().await;
     }
 
-    /// Waits until every other shard has answered its clients, too: until then they may need us.
+    /// Waits until every other shard has drained too; until then they may still send work to this
+    /// shard.
     pub(crate) async fn others_drained(&self) {
         while self.shutdown.drained.get() + 1 < self.mailbox.count {
             self.shutdown.others_changed.notified().await;
@@ -355,8 +360,8 @@ impl Shard {
         self.mailbox.mesh.flushed().await;
     }
 
-    /// Whether clients that count on other replicas are to look for another leader: nobody in the cluster hears this broker.
-    /// For shard 0, which finds out.
+    /// Sets on every shard whether this broker is isolated from the cluster, which redirects the
+    /// clients of replicated partitions. Called on shard 0.
     pub(crate) fn be_cut_off(self: &Rc<Self>, is_cut_off: bool) {
         let tell: fn(&Self) = match is_cut_off {
             true => |there| {
@@ -374,7 +379,7 @@ impl Shard {
 
     fn tell_others(self: &Rc<Self>, tell: fn(&Self)) {
         for id in ShardId::all(self.mailbox.count).filter(|id| *id != self.id) {
-            // Nobody awaits the answer: a shard that is gone needs nothing any more.
+            // No reply is awaited: a stopped shard does not need the update.
             drop(self.send(id, move |there: Rc<Self>| {
                 tell(&there);
                 there.shutdown.others_changed.notify_all();
@@ -383,11 +388,11 @@ impl Shard {
         }
     }
 
-    /// Waits while the store has no room for an append, so that a fast producer is held back by its
-    /// connection. Not for long on a full disk, and not for ever on a slow one: what finds no room
-    /// then is refused with an error that clients retry.
+    /// Waits until the store has capacity for an append, which applies backpressure to the
+    /// producer's connection. The wait is short on a full disk and bounded on a slow one; the
+    /// append then fails with a retriable error.
     pub(crate) async fn room(&self) {
-        // Either way the append itself says what it found.
+        // A timeout is ignored here, because the append reports the error itself.
         if self.world.timeout(ROOM_PATIENCE, self.store.room()).await.is_err()
             && !self.store.is_disk_full()
         {
@@ -395,37 +400,38 @@ impl Shard {
         }
     }
 
-    /// The partition, if this shard owns it.
+    /// Returns the partition if this shard leads it.
     pub(crate) fn partition(&self, id: TopicPartition) -> Option<Rc<Partition>> {
         self.partitions.borrow().get(&id).map(Rc::clone)
     }
 
-    /// Every partition this shard owns, in no particular order.
+    /// Returns every partition that this shard leads, in no particular order.
     pub(crate) fn partitions(&self) -> Vec<Rc<Partition>> {
         self.partitions.borrow().values().map(Rc::clone).collect()
     }
 
-    /// How many partitions this shard owns.
+    /// The number of partitions that this shard leads.
     pub(crate) fn partition_count(&self) -> usize {
         self.partitions.borrow().len()
     }
 
-    /// Takes ownership of a partition.
+    /// Adds a partition that this shard now leads.
     pub(crate) fn adopt(&self, partition: Rc<Partition>) {
         self.partitions.borrow_mut().insert(partition.id, partition);
     }
 
-    /// Gives a partition up; requests for it are answered as unknown from here on, and those that wait in it at once.
+    /// Stops leading a partition. New requests for it fail, and waiting requests complete
+    /// immediately.
     pub(crate) fn disown(&self, id: TopicPartition) -> Option<Rc<Partition>> {
         let partition = self.partitions.borrow_mut().remove(&id)?;
         partition.resign();
         Some(partition)
     }
 
-    /// Runs `work` on shard `home` and gives what it gives.
+    /// Runs `work` on shard `target` and returns its result.
     ///
-    /// `work` itself runs in the order of the calls to that shard, so appends keep their order; the
-    /// future it gives runs later. On this very shard it runs at once.
+    /// Closures are called in the order sent to that shard, so appends keep their order; the
+    /// returned future runs later. If `target` is this shard, `work` runs immediately.
     pub(crate) async fn on<T, F, W>(self: &Rc<Self>, home: ShardId, work: W) -> Result<T, Gone>
     where
         T: Send + 'static,
@@ -440,7 +446,7 @@ impl Shard {
         value.downcast::<T>().map(|value| *value).map_err(|_other| Gone)
     }
 
-    /// Sends `work` to shard `home` now; the answer can be awaited later.
+    /// Sends `work` to shard `target` immediately; the result can be awaited later.
     pub(crate) fn send<T, F, W>(
         self: &Rc<Self>,
         home: ShardId,
@@ -460,13 +466,13 @@ impl Shard {
             Box::pin(async move { Box::new(running.await) as Box<dyn Any + Send> })
         });
         if self.mailbox.mesh.send(home, Mail::Call { token, work }).is_err() {
-            // Dropping the sender tells the receiver.
+            // Dropping the sender makes the receiver fail.
             self.mailbox.calls.borrow_mut().remove(&token);
         }
         receiver
     }
 
-    /// Takes mail for as long as the shard lives.
+    /// Processes cross-shard messages until the shard stops.
     pub(crate) async fn serve_mail(self: Rc<Self>) {
         let mut mail = Vec::new();
         loop {
@@ -474,7 +480,8 @@ impl Shard {
             for (from, mail) in mail.drain(..) {
                 match mail {
                     Mail::Call { token, work } => {
-                        // The work's own part, up to the future it gives, runs here, in order.
+                        // Call the closure here, in message order; only its future runs as a
+                        // separate task.
                         let running = work(Rc::clone(&self));
                         let shard = Rc::clone(&self);
                         self.world.spawn(TaskClass::Serve, async move {
@@ -484,7 +491,7 @@ impl Shard {
                     }
                     Mail::Return { token, value } => {
                         let waiting = self.mailbox.calls.borrow_mut().remove(&token);
-                        // Who no longer waits needs no answer.
+                        // The caller may have stopped waiting; the result is then dropped.
                         drop(waiting.map(|waiting| waiting.send(value)));
                     }
                 }
@@ -492,7 +499,7 @@ impl Shard {
         }
     }
 
-    /// Sends an answer, however long that shard takes to have room for it.
+    /// Sends a call's result, waiting as long as the channel to that shard is full.
     async fn give_back(&self, to: ShardId, mut mail: Mail) {
         while let Err(MeshFull(back)) = self.mailbox.mesh.send(to, mail) {
             mail = back;

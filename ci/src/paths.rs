@@ -1,11 +1,12 @@
-//! Paths that documents and comments name must exist: files move, and prose does not notice.
+//! Checks that the paths mentioned in documents and comments exist, since they go stale when files
+//! move.
 
 use std::fs;
 use std::path::Path;
 
 use crate::tidy::sources;
 
-/// Complaints about paths that lead nowhere.
+/// Returns a message for each path that does not exist.
 pub(crate) fn check() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("ci/ is inside the root");
     let tree = Tree::read(root);
@@ -29,7 +30,8 @@ pub(crate) fn check() -> Vec<String> {
     found
 }
 
-/// Whether a file describes what is now; the others say what was when they were written.
+/// Whether a document describes the current state. Others, such as decision records, are
+/// historical.
 fn is_living_document(name: &str) -> bool {
     let top = ["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"].contains(&name);
     top || (name.starts_with("docs/")
@@ -37,7 +39,7 @@ fn is_living_document(name: &str) -> bool {
         && name.ends_with(".md"))
 }
 
-/// All there is in the repository, by paths from its root.
+/// All files and directories in the repository, relative to its root.
 struct Tree {
     paths: Vec<String>,
 }
@@ -52,7 +54,7 @@ impl Tree {
     fn add(&mut self, directory: &Path, prefix: &str) {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            // What is built is not in the repository.
+            // Skip hidden entries and build output.
             if name.starts_with('.') || ["target", "node_modules"].contains(&name.as_str()) {
                 continue;
             }
@@ -68,13 +70,14 @@ impl Tree {
         self.paths.iter().any(|known| known == path)
     }
 
-    /// Whether `path` is the end of one of ours: documents name a folder once, and then the files in it.
+    /// Whether `path` is a suffix of a repository path. Documents often name a directory once and
+    /// then only its files.
     fn has_end(&self, path: &str) -> bool {
         let end = format!("/{path}");
         self.has(path) || self.paths.iter().any(|known| known.ends_with(&end))
     }
 
-    /// Whether `path` leads on from `file`'s own folder, or from one above it.
+    /// Whether `path` exists relative to `file`'s module directory or one of its ancestors.
     fn has_near(&self, file: &str, path: &str) -> bool {
         let mut folder = file.trim_end_matches(".rs");
         while !self.has(&format!("{folder}/{path}")) {
@@ -87,7 +90,8 @@ impl Tree {
     }
 }
 
-/// The words of `text` that name a Rust file, and those in backticks that begin with a folder of the root.
+/// The paths in `text`: words that end in `.rs`, and backticked words that start with a top-level
+/// directory.
 fn named_in<'a>(text: &'a str, tree: &'a Tree) -> impl Iterator<Item = &'a str> {
     let is_part = |byte: char| byte.is_ascii_alphanumeric() || "_-./<>*{}".contains(byte);
     let words = text.split(move |byte| !is_part(byte) && byte != '`');

@@ -1,4 +1,4 @@
-//! `corelog`: the one binary.
+//! The `corelog` binary: broker, coordinator and command-line tools.
 #![expect(clippy::print_stderr, reason = "this is a command line tool")]
 
 /// One module for each subcommand.
@@ -80,25 +80,25 @@ Examples:
   echo 'hello' | corelog produce orders
   corelog consume orders --exit")]
 struct Cli {
-    /// What to do.
+    /// The subcommand to run.
     #[command(subcommand)]
     command: Command,
 }
 
-/// Every subcommand.
+/// The subcommands of `corelog`.
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a broker for this machine: one process, no setup.
+    /// Run a single-node cluster in one process, without any setup.
     Dev(DevArgs),
-    /// Run a coordinator: a member of the Raft quorum that manages a cluster.
+    /// Run a coordinator: a node of the Raft quorum that manages the cluster metadata.
     Coordinator(CoordinatorArgs),
-    /// Run a broker of a cluster.
+    /// Run a broker that joins a cluster.
     Broker(BrokerArgs),
     /// Check the health of a broker on this machine.
     Health(HealthArgs),
-    /// Say what is slow or missing on this machine, and what to do.
+    /// Check this machine for problems that slow down a broker or prevent it from starting.
     Doctor(DoctorArgs),
-    /// Create, list, describe, change and delete topics.
+    /// Create, list, describe, alter and delete topics.
     #[command(subcommand, arg_required_else_help = true)]
     Topic(TopicCommand),
     /// List, describe, reset and delete consumer groups.
@@ -107,23 +107,23 @@ enum Command {
     /// Manage ACLs and explain authorization decisions.
     #[command(subcommand, arg_required_else_help = true)]
     Acl(AclCommand),
-    /// List, describe and abort transactions, and find those that hang.
+    /// List, describe and abort transactions, and find hanging transactions.
     #[command(subcommand, arg_required_else_help = true)]
     Transaction(TransactionCommand),
-    /// Describe the cluster, move replicas, elect leaders.
+    /// Describe the cluster, reassign partitions and elect leaders.
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
-    /// Give users passwords, list and remove them.
+    /// Set SCRAM passwords, and list and remove users.
     #[command(subcommand, arg_required_else_help = true)]
     User(UserCommand),
     /// Write records from standard input to a topic.
     Produce(ProduceArgs),
-    /// Read records of a topic to standard output.
+    /// Write the records of a topic to standard output.
     Consume(ConsumeArgs),
     /// Inspect a data directory offline.
     #[command(subcommand, arg_required_else_help = true)]
     Log(LogCommand),
-    /// Put a broker under load and measure it.
+    /// Generate load and measure throughput and latency.
     #[command(subcommand, arg_required_else_help = true)]
     Bench(BenchCommand),
 }
@@ -132,7 +132,7 @@ fn main() -> ExitCode {
     let command = Cli::parse().command;
     match run(command) {
         Ok(code) => code,
-        // `corelog consume orders | head` is no error.
+        // A closed pipe, as in `corelog consume orders | head`, is not an error.
         Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("corelog: {error}");

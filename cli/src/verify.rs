@@ -1,11 +1,11 @@
-//! `corelog log verify`: checks a data directory against `docs/format.md`, and against nothing else.
+//! `corelog log verify`: checks a data directory against `docs/format.md`.
 //!
-//! It shares no code with the broker's storage, so that one misreading of the format cannot hide in both. It reads
-//! everything, changes nothing, and follows the journal as a recovery would: superblock, checkpoint, chain of groups,
-//! and then every segment and index that the result names.
+//! The verifier shares no code with the broker's storage engine, so a misreading of the format is
+//! unlikely to occur in both. It is read-only and follows the journal as recovery does: superblock,
+//! checkpoint, chain of journal groups, and then every segment and index that they reference.
 //!
-//! A *finding* is a contradiction to the format. What a crash leaves behind by design (a torn tail, a missing clean
-//! shutdown) is a *note*.
+//! A *finding* is a violation of the format. Expected effects of a crash (a torn tail, a missing
+//! clean shutdown) are reported as *notes*.
 
 mod bytes;
 mod checkpoint;
@@ -32,16 +32,16 @@ use self::manifest::Manifest;
 use self::tree::Explained;
 use crate::support::progress::Progress;
 
-/// A contradiction to the format.
+/// A violation of the on-disk format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// Where, inside the directory.
+    /// Path of the affected file, relative to the data directory.
     pub(crate) file: PathBuf,
-    /// At which byte of the file, if that can be said.
+    /// Byte position in the file, if known.
     pub(crate) position: Option<u64>,
-    /// Which records it concerns: first offset and the one after the last.
+    /// The affected offsets: the first one, and the one after the last.
     pub(crate) offsets: Option<(i64, i64)>,
-    /// What is wrong.
+    /// Description of the violation.
     pub(crate) what: String,
 }
 
@@ -58,7 +58,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What was read, counted.
+/// Totals of what was checked.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) shards: u64,
@@ -75,7 +75,7 @@ pub(crate) struct Counts {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) findings: Vec<Finding>,
-    /// What is worth knowing and no contradiction.
+    /// Observations that are not format violations.
     pub(crate) notes: Vec<String>,
     pub(crate) counts: Counts,
 }
@@ -107,15 +107,15 @@ pub(crate) enum CannotCheck {
     /// A file or directory could not be read.
     #[error("{}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
-    /// A process uses it.
+    /// Another process holds the directory's lock.
     #[error("{}: a broker is using it; stop it first", .0.display())]
     InUse(PathBuf),
-    /// It is no data directory, or one of a newer release.
+    /// The path is not a data directory, or uses an unsupported format version.
     #[error("{}: {what}", path.display())]
     Foreign { path: PathBuf, what: String },
 }
 
-/// A data directory that is looked at; paths in reports are inside it.
+/// The data directory being checked. Paths in reports are relative to it.
 #[derive(Debug)]
 struct Directory {
     root: PathBuf,
@@ -126,7 +126,7 @@ impl Directory {
         std::fs::read(self.root.join(path)).map_err(|error| self.unreadable(path, error))
     }
 
-    /// The file, or nothing if there is none.
+    /// Reads a file, or returns `None` if it does not exist.
     fn read_if_there(&self, path: &Path) -> Result<Option<Vec<u8>>, CannotCheck> {
         match std::fs::read(self.root.join(path)) {
             Ok(bytes) => Ok(Some(bytes)),
@@ -148,10 +148,10 @@ impl Directory {
     }
 }
 
-/// Checks everything under `dir`.
+/// Checks all files under `dir`.
 ///
 /// # Errors
-/// [`CannotCheck`] if the directory is no data directory, is in use, or cannot be read.
+/// Fails if `dir` is not a data directory, is in use, or cannot be read.
 pub(crate) fn check(dir: &Path) -> Result<Report, CannotCheck> {
     let directory = Directory { root: dir.to_owned() };
     let mut report = Report::default();
@@ -181,7 +181,8 @@ pub(crate) fn check(dir: &Path) -> Result<Report, CannotCheck> {
     Ok(report)
 }
 
-/// `corelog dev` keeps the directory of a coordinator in that of the broker. Its log is a storage directory like this one.
+/// Checks the metadata log of the coordinator that `corelog dev` embeds in the broker's directory.
+/// It has the same format.
 fn check_coordinator(
     directory: &Directory,
     explained: &mut Explained,
@@ -200,7 +201,8 @@ fn check_coordinator(
     Ok(())
 }
 
-/// Journals that the manifest does not name are what an interrupted change of the number of shards left.
+/// Skips journal sets that the manifest does not reference; they remain after an interrupted change
+/// of the shard count.
 fn pass_over_other_sets(
     directory: &Directory,
     manifest: &Manifest,
@@ -211,7 +213,7 @@ fn pass_over_other_sets(
     let sets = names.into_iter().filter(|name| manifest::is_journal_set(name));
     for other in sets.map(PathBuf::from).filter(|set| *set != manifest.journals()) {
         report.note(format!(
-            "{} is left of a change of the number of shards: the next start removes it",
+            "{} is left over from a change of the shard count and will be removed at the next start",
             other.display()
         ));
         explained.directory(&other);
@@ -219,7 +221,7 @@ fn pass_over_other_sets(
     Ok(())
 }
 
-/// Holds the directory's lock for as long as it is looked at, so that no broker starts meanwhile.
+/// Takes a shared lock on the directory, so that no broker can start during the check.
 fn lock(directory: &Directory) -> Result<Option<File>, CannotCheck> {
     let Some(file) = directory.open_if_there(Path::new("lock"))? else { return Ok(None) };
     match file.try_lock_shared() {

@@ -1,4 +1,4 @@
-//! `corelog coordinator` as a user has it: three processes that decide together, and what they say when they cannot start.
+//! Process-level tests of `corelog coordinator`: a three-node quorum, and startup errors.
 
 #![expect(clippy::panic, reason = "helpers may fail as tests do")]
 
@@ -15,12 +15,12 @@ use protocol::native::Frame;
 use protocol::native::cluster::{Decide, DecideAnswer};
 use runtime::World;
 
-/// Ended when dropped.
+/// A coordinator process, killed on drop.
 struct Coordinator(Child);
 
 impl Drop for Coordinator {
     fn drop(&mut self) {
-        // It may have been stopped already.
+        // The process may already have exited.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -33,7 +33,7 @@ fn command(id: u32, dir: &Path, listen: &str, quorum: &str) -> Command {
     command
 }
 
-/// Starts one and waits for its `ready` line.
+/// Starts a coordinator and waits for its `ready` line.
 fn start(id: u32, dir: &Path, listen: &str, quorum: &str) -> Coordinator {
     let mut child = command(id, dir, listen, quorum)
         .stdout(Stdio::piped())
@@ -46,19 +46,19 @@ fn start(id: u32, dir: &Path, listen: &str, quorum: &str) -> Coordinator {
     Coordinator(child)
 }
 
-/// Ports that were free a moment ago.
+/// Returns addresses whose ports were free a moment ago.
 fn addresses(count: usize) -> Vec<String> {
     let held: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port is free")).collect();
     held.iter().map(|it| it.local_addr().expect("it is bound").to_string()).collect()
 }
 
-/// Has somebody decide within ten seconds; the version that has it.
+/// Commits a metadata change within ten seconds and returns the resulting metadata version.
 fn decide(addresses: &[String], level: i16) -> i64 {
     let decided = client::block_on(|world| async move {
         world.timeout(Duration::from_secs(10), ask_until_decided(&world, addresses, level)).await
     });
-    decided.expect("this machine runs one shard").expect("somebody decides in time")
+    decided.expect("the runtime starts").expect("the change commits in time")
 }
 
 async fn ask_until_decided(world: &World, addresses: &[String], level: i16) -> i64 {
@@ -79,14 +79,14 @@ async fn ask_until_decided(world: &World, addresses: &[String], level: i16) -> i
             Ok(answer) => {
                 let frame = Frame::parse(&answer).expect("a coordinator's frame");
                 assert_eq!(Reply::decode(frame.payload()), Ok(Reply::Noted));
-                return DecideAnswer::read(&frame).expect("an answer").version;
+                return DecideAnswer::read(&frame).expect("a valid response").version;
             }
             Err(ClientError::Refused { code: ErrorCode::NotController, .. }) => {}
             Err(error) => panic!("{error}"),
         }
         world.sleep(Duration::from_millis(20)).await;
     }
-    panic!("the addresses go round and round")
+    panic!("the address cycle never ends")
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn three_processes_decide_and_go_on_when_one_is_killed() {
     let place = |id: u32| dir.path().join(id.to_string());
     let run = |id: u32| start(id, &place(id), &addresses[id as usize - 1], &quorum);
     let mut running: Vec<Coordinator> = (1..=3).map(run).collect();
-    // Before it the cluster has decided about its formats.
+    // Version 1 is the cluster's initial format level.
     let first = decide(&addresses, 1);
     assert_eq!(first, 2);
 
@@ -108,13 +108,13 @@ fn three_processes_decide_and_go_on_when_one_is_killed() {
         running.push(run(u32::try_from(round).expect("it is small") + 1));
     }
 
-    // Told to stop, each ends with 0.
+    // Each coordinator exits with code 0 on SIGTERM.
     for mut one in running {
         let pid = one.0.id().to_string();
         assert!(Command::new("kill").arg(&pid).status().expect("kill exists").success());
-        assert!(one.0.wait().expect("it ends").success(), "a stop is no failure");
+        assert!(one.0.wait().expect("it ends").success(), "SIGTERM must give exit code 0");
     }
-    // And all of it is still there.
+    // The metadata survives a restart of all coordinators.
     let _running: Vec<Coordinator> = (1..=3).map(run).collect();
     assert_eq!(decide(&addresses, 9), first + 4);
 }
@@ -127,7 +127,7 @@ fn what_keeps_it_from_starting_is_one_line() {
     let taken = taken.local_addr().expect("it is bound").to_string();
     let alone = |address: &str| format!("1@{address}");
     let _running = start(1, dir.path(), &free[0], &alone(&free[0]));
-    // Directory │ where it listens │ quorum │ what it says
+    // directory │ listen address │ quorum │ expected error
     let other = dir.path().join("other");
     let cases = [
         (&*other, &taken, alone(&taken), "cannot listen on"),

@@ -1,4 +1,5 @@
-//! The binary as a user has it: a broker, records in and out by both protocols, and a check of what is on disk.
+//! End-to-end tests of the `corelog` binary: producing and consuming over both protocols, and
+//! verifying the data directory.
 
 #![expect(clippy::panic, reason = "helpers may fail as tests do")]
 
@@ -19,7 +20,7 @@ use runtime::World;
 /// A running `corelog dev`; killed when dropped.
 struct Dev {
     child: Child,
-    /// Kept open: a broker that cannot write its `ready` line says so in its log.
+    /// Kept open, because the broker logs a warning if it cannot write to standard output.
     _out: BufReader<ChildStdout>,
     kafka: String,
     native: String,
@@ -27,7 +28,7 @@ struct Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It may have been stopped already.
+        // The process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -44,7 +45,7 @@ impl Dev {
         Self::start_at(ANY, dir)
     }
 
-    /// Starts one whose Kafka clients connect there.
+    /// Starts `corelog dev` with its Kafka listener on `kafka`.
     fn start_at(kafka: &str, dir: &Path) -> Self {
         let mut child = corelog()
             .args(["dev", "--shards", "1", "--kafka", kafka, "--native", ANY, "--admin", ANY])
@@ -66,7 +67,7 @@ impl Dev {
         Self { child, _out: out, kafka, native }
     }
 
-    /// Runs a command against the broker; its standard output must be `Ok`.
+    /// Runs a command against the broker, asserts that it succeeds and returns its standard output.
     fn run(&self, native: bool, arguments: &[&str], input: &str) -> String {
         let mut command = corelog();
         command.args(arguments);
@@ -84,7 +85,7 @@ impl Dev {
     fn stop(mut self) {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").arg(&pid).status().expect("kill exists").success());
-        assert!(self.child.wait().expect("it ends").success(), "a stop is no failure");
+        assert!(self.child.wait().expect("it ends").success(), "SIGTERM must give exit code 0");
     }
 }
 
@@ -92,7 +93,7 @@ fn with_input(command: &mut Command, input: &str) -> Output {
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = piped.spawn().expect("the binary was built");
     let mut stdin = child.stdin.take().expect("it is piped");
-    // A command that reads nothing may be gone already.
+    // A command that does not read its input may already have exited.
     drop(stdin.write_all(input.as_bytes()));
     drop(stdin);
     child.wait_with_output().expect("it ends")
@@ -127,7 +128,7 @@ const IN_A_LARGE_ONE: usize = 2_200_000;
 
 #[test]
 fn records_survive_and_every_damage_to_a_real_directory_is_found() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a place");
+    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let dir = place.path().join("data");
     let dev = Dev::start(&dir);
     let lines: String = (0..20_000).map(|n| format!("key-{n}\tvalue number {n}\n")).collect();
@@ -141,7 +142,7 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
                 (read.lines().collect(), lines.lines().collect());
             read.sort_unstable();
             sent.sort_unstable();
-            assert!(read == sent, "{topic}: what was written is read, once, by both protocols");
+            assert!(read == sent, "{topic}: both protocols must read each record exactly once");
         }
         // Uncompressed, so that segments are rolled and index pages written.
         for _ in 0..6 {
@@ -152,14 +153,15 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
         let listed = dev.run(native, &["topic", "describe", topic, "--json"], "");
         assert!(listed.contains("\"segment.bytes\":\"1048576\""), "{listed}");
     }
-    // Damage to a segment is undone while the journal still has the same bytes. Large batches go past it, once their
-    // segment has room; the fourth one lies at `IN_A_LARGE_ONE`.
+    // Damage to a segment is masked while the journal still has the same bytes. Large batches
+    // bypass the journal once their segment is preallocated; the fourth one covers
+    // `POSITION_IN_LARGE_BATCH`.
     dev.run(false, &["topic", "create", "large"], "");
     for _ in 0..5 {
         dev.run(false, &["produce", "large"], &"a long value ".repeat(50_000));
     }
     let (code, _) = verify(&dir);
-    assert_eq!(code, 2, "a directory in use is not looked at");
+    assert_eq!(code, 2, "a directory in use must not be verified");
     dev.stop();
     let (code, said) = verify(&dir);
     assert_eq!(code, 0, "{said}");
@@ -191,7 +193,8 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
                 let name = path.file_name().expect("a file").to_string_lossy().into_owned();
                 assert!(said.contains(&name), "{name}: {said}");
             }
-            // A checkpoint is made when the journal has gone round; until then it may know what index pages would.
+            // There may be no checkpoint until the journal wraps around, and no index pages while
+            // the journal still has their data.
             None => {
                 let may_lack = ["checkpoint-", ".index"].contains(&kind);
                 assert!(!exists && may_lack, "damage to {kind} was not found");
@@ -208,7 +211,7 @@ fn records_survive_and_every_damage_to_a_real_directory_is_found() {
 
 #[test]
 fn the_load_generator_reads_every_record_that_it_wrote_by_both_protocols() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a place");
+    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let dev = Dev::start(&place.path().join("data"));
     for (topic, native) in [("by-kafka", false), ("by-native", true)] {
         let load = ["--topic", topic, "--partitions", "3", "--json", "-"];
@@ -263,7 +266,7 @@ fn a_command_waits_for_a_broker_that_was_started_with_it() {
 
 #[test]
 fn what_goes_wrong_is_one_line_and_a_code() {
-    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a place");
+    let place = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory");
     let config = place.path().join("wrong.toml");
     fs::write(&config, "botstrap = 'x'\n").expect("it can be written");
     let config = config.to_string_lossy().into_owned();
@@ -282,7 +285,7 @@ fn what_goes_wrong_is_one_line_and_a_code() {
         let output = with_input(corelog().args(arguments).env_remove("CORELOG_BOOTSTRAP"), "");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {errors}");
-        // Usage errors are clap's and name the usage, too.
+        // clap prints usage errors on several lines.
         if arguments != ["consume"] {
             assert_eq!(errors.lines().count(), 1, "{arguments:?}: {errors}");
             assert!(errors.starts_with("corelog: "), "{errors}");
@@ -310,40 +313,40 @@ fn groups_are_listed_described_reset_and_deleted() {
     let empty = Some("Empty".to_owned());
     reset(&["--to", "earliest"]);
     assert_eq!(lag(), (empty.clone(), Some(3)));
-    // How old what is unread is, and how long the topic's retention keeps it.
+    // Check the age and expiry time of the oldest unread record.
     let told = dev.run(false, &["group", "describe", "billing", "--json"], "");
     let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
     let unread = &told["partitions"][1];
     assert!((0..60).contains(&unread["lag_seconds"].as_i64().expect("it has records")), "{told}");
     let week_ms = 7 * 24 * 60 * 60 * 1000;
-    #[expect(clippy::disallowed_methods, reason = "it is compared with what another process says")]
+    #[expect(clippy::disallowed_methods, reason = "compared with a timestamp from another process")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms = now.expect("after 1970").as_millis() as i64;
     let left = unread["kept_until_ms"].as_i64().expect("retention.ms is set") - now_ms;
     assert!((week_ms - 60_000..=week_ms).contains(&left), "{told}");
-    assert_eq!(told["partitions"][0]["lag_seconds"], 0, "an empty partition is read: {told}");
+    assert_eq!(told["partitions"][0]["lag_seconds"], 0, "an empty partition has no lag: {told}");
     assert!(told["partitions"][0]["kept_until_ms"].is_null(), "{told}");
     dev.run(false, &["topic", "alter", "orders", "--set", "retention.ms=-1"], "");
     let told = dev.run(false, &["group", "describe", "billing"], "");
-    assert!(told.contains("3 records behind, ") && told.contains("KEPT FOR"), "{told}");
+    assert!(told.contains("3 records behind, ") && told.contains("EXPIRES IN"), "{told}");
     let told = dev.run(false, &["group", "describe", "billing", "--json"], "");
     assert!(told.contains("\"kept_until_ms\":null"), "{told}");
 
     reset(&["--to", "-1"]);
     assert_eq!(lag(), (empty.clone(), Some(1)));
     let told = reset(&["--to", "latest", "--dry-run"]);
-    assert!(told.contains("would read on at"), "{told}");
+    assert!(told.contains("proposed offsets of group"), "{told}");
     assert_eq!(lag(), (empty.clone(), Some(1)));
     reset(&["--partition", "1", "--to", "2"]);
     reset(&["--partition", "0", "--to", "99"]);
-    assert_eq!(lag(), (empty, Some(1)), "an offset beyond the end is the end");
+    assert_eq!(lag(), (empty, Some(1)), "offsets are clamped to the end offset");
 
     let listed = dev.run(false, &["group", "list", "--json"], "");
     assert!(listed.contains("\"group\":\"billing\""), "{listed}");
     dev.run(false, &["group", "delete", "billing"], "");
     assert_eq!(dev.run(false, &["group", "list", "--json"], ""), "");
 
-    // What is not there is an error, and so is the protocol that knows no groups.
+    // A missing group is an error, and so is using the native protocol, which has no group APIs.
     for (arguments, words) in [
         (vec!["group", "describe", "billing"], "GROUP_ID_NOT_FOUND"),
         (vec!["group", "delete", "billing"], "GROUP_ID_NOT_FOUND"),
@@ -370,7 +373,8 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
             dev.run(native, &[&arguments, more].concat(), "")
         };
         let committed = |topic: &str| read(topic, &["read_committed"]);
-        // As in Kafka a transaction's end is answered once it is decided: its markers follow.
+        // As in Kafka, EndTxn returns once the outcome is decided and the markers are written
+        // later, so wait for the records.
         let at_least = |count: &str, topic: &str| {
             let arguments =
                 ["consume", topic, "-q", "--count", count, "--isolation-level", "read_committed"];
@@ -398,9 +402,10 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         let json = "{\"value\":\"d\"}\n{\"value\":\"e\"}\n{\"value\":\"f\"}\nno JSON\n";
         let (written, said) = write(whole, &["--format=json", "--transaction-records=2"], json);
         assert!(!written && said.contains("the first 2 records are committed"), "{said}");
-        assert_eq!(at_least("5", whole), "a\nb\nc\nd\ne\n", "not the third of the second input");
+        assert_eq!(at_least("5", whole), "a\nb\nc\nd\ne\n", "the aborted record must not be visible");
 
-        // One that is still written, as a reader of everything sees, and another one in the same name.
+        // Open a transaction, confirm it with a `read_uncommitted` consumer, then fence it with a
+        // second producer.
         let mut first = writer(contended);
         let piped = first.stdin(Stdio::piped()).stderr(Stdio::piped());
         let mut first = piped.spawn().expect("the binary was built");
@@ -411,7 +416,7 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
         assert_eq!(committed(contended), "", "an open transaction is not shown");
         let (written, said) = write(contended, &[], "second\n");
         assert!(written, "{said}");
-        // It may be gone already.
+        // The fenced process may already have exited.
         drop(input.write_all(b"late\n"));
         drop(input);
         let output = first.wait_with_output().expect("it ends");
@@ -424,7 +429,7 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
             assert_eq!(read(contended, &["read_committed", "--group", "g"]), "second\n");
         }
 
-        // One that is told to stop holds up nobody.
+        // An interrupted producer aborts its transaction, so consumers are not blocked.
         dev.run(native, &["topic", "create", stopped], "");
         let mut writing = writer(stopped);
         let piped = writing.stdin(Stdio::piped()).stderr(Stdio::piped());
@@ -450,7 +455,7 @@ fn lines_written_in_a_transaction_are_read_all_or_not_at_all_by_both_protocols()
     dev.stop();
 }
 
-/// Copies `count` records from one topic to another, some in each transaction, of which every second one is aborted.
+/// Copies `count` records between two topics in transactions, aborting every second transaction.
 async fn copy(world: &World, bootstrap: &str, count: usize) -> Result<(), Box<dyn Error>> {
     let cluster = Cluster::connect(world, ClusterConfig::kafka(bootstrap)).await?;
     let transactional_id = Some("copier".to_owned());
@@ -460,7 +465,7 @@ async fn copy(world: &World, bootstrap: &str, count: usize) -> Result<(), Box<dy
     let consumer = GroupConsumer::join(&cluster, "copiers", &["from"], group).await?;
     let (mut copied, mut is_aborted) = (0, false);
     while copied < count {
-        let fetched = consumer.poll(Duration::from_secs(20)).await?.ok_or("nothing comes")?;
+        let fetched = consumer.poll(Duration::from_secs(20)).await?.ok_or("poll timed out")?;
         let (topic, partition) = (fetched.topic().to_owned(), fetched.partition());
         let records: Vec<_> = fetched.records().take(7).collect();
         let (first, next) = (records[0].offset, records[records.len() - 1].offset + 1);
@@ -499,7 +504,7 @@ fn a_program_copies_each_record_exactly_once_though_half_its_transactions_are_ab
     let copied = client::block_on(|world| async move {
         copy(&world, &bootstrap, 100).await.map_err(|error| error.to_string())
     });
-    copied.expect("the machine can").expect("everything is copied");
+    copied.expect("the runtime starts").expect("everything is copied");
     let committed = ["consume", "to", "--exit", "-q", "--isolation-level", "read_committed"];
     let read = dev.run(false, &committed, "");
     let mut read: Vec<&str> = read.lines().collect();
@@ -507,6 +512,6 @@ fn a_program_copies_each_record_exactly_once_though_half_its_transactions_are_ab
     assert_eq!(read, lines);
     let told = dev.run(false, &["group", "describe", "copiers", "--json"], "");
     let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
-    assert_eq!(told["lag"], 0, "the group stands where the copies end: {told}");
+    assert_eq!(told["lag"], 0, "the committed offsets must match the copied records: {told}");
     dev.stop();
 }

@@ -7,7 +7,7 @@
 //! cargo run -p client --example quickstart -- broker:9092
 //! cargo run -p client --example quickstart -- --native 127.0.0.1:9192
 //! ```
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a program to watch")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "the example prints its progress")]
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -34,7 +34,8 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // One shard on this thread. A program that already runs on a shard uses its own world instead.
+    // Run one shard on this thread. Code that already runs on a shard passes its own `World`
+    // instead.
     match client::block_on(|world| run(world, config)) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => {
@@ -42,7 +43,7 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
         Err(error) => {
-            eprintln!("quickstart: this machine cannot run a shard: {error}");
+            eprintln!("quickstart: cannot start the I/O runtime: {error}");
             ExitCode::FAILURE
         }
     }
@@ -55,7 +56,7 @@ async fn run(world: World, config: ClusterConfig) -> Result<(), Box<dyn Error>> 
     match admin.create_topic(&NewTopic::named(TOPIC).partitions(3)).await {
         Ok(()) => println!("created topic {TOPIC}"),
         Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. }) => {
-            println!("topic {TOPIC} is there already");
+            println!("topic {TOPIC} already exists");
         }
         Err(error) => return Err(error.into()),
     }
@@ -71,7 +72,7 @@ async fn run(world: World, config: ClusterConfig) -> Result<(), Box<dyn Error>> 
     let mut starts = Vec::new();
     for receipt in receipts {
         let delivery = receipt.await?;
-        let offset = delivery.offset.ok_or("the broker did not say where the record is")?;
+        let offset = delivery.offset.ok_or("the broker did not return the record's offset")?;
         println!("wrote partition {} offset {offset}", delivery.partition);
         starts.push((delivery.partition, offset));
     }
@@ -86,7 +87,7 @@ async fn run(world: World, config: ClusterConfig) -> Result<(), Box<dyn Error>> 
     let mut read = 0;
     while read < RECORDS {
         let fetched = consumer.poll(Duration::from_secs(10)).await?;
-        let fetched = fetched.ok_or("the records did not come back within 10 s")?;
+        let fetched = fetched.ok_or("the records were not received within 10 s")?;
         for record in fetched.records() {
             let text = |bytes: Option<&[u8]>| {
                 String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()

@@ -1,21 +1,25 @@
-//! What a producer accepted and has not delivered yet: batches per partition, their order, retries and limits.
+//! The producer's record accumulator: per-partition batches, their ordering, retries and memory
+//! limit.
 //!
-//! A pure state machine: [`Accumulator::append`], [`Accumulator::poll`] and [`Accumulator::answered`] are told the time
-//! and say in [`Action`]s what must be sent and which records are done. It reads no clock and does no I/O, so every
-//! rule of order can be tested without a network.
+//! This is a pure state machine. [`Accumulator::append`], [`Accumulator::poll`] and
+//! [`Accumulator::on_response`] take the current time and emit [`Action`]s: batches to send and
+//! records to complete. It reads no clock and does no I/O, so the ordering rules can be tested
+//! without a network.
 //!
 //! The rules:
-//! - Records of one partition leave in the order in which they were accepted. After any failure nothing more of that
-//!   partition is sent until everything in flight has come back; then it is sent again in order.
-//! - An idempotent batch is numbered when it is first sent and keeps its number for every retry, so the broker can
-//!   tell a repetition from a new batch.
-//! - A numbered batch that is given up leaves a *hole*: later numbers would be refused. When nothing is in flight any
-//!   more, the batches behind it that the broker certainly did not take are numbered anew under the next producer
-//!   epoch; those whose fate is unknown are given up as uncertain and never sent again, so nothing is written twice.
-//! - A transaction is delivered whole or not at all: when one batch of it is given up, or it is to be aborted, nothing
-//!   more of it is sent, and the next one has another epoch.
-//! - Memory is charged when a record is accepted and given back when its batch is done; beyond the limit `append`
-//!   refuses.
+//! - Records of one partition are sent in the order in which they were accepted. After a failure,
+//!   the partition sends nothing until all its in-flight batches have a result; then they are
+//!   retried in order.
+//! - An idempotent batch gets its sequence number when it is first sent and keeps it for every
+//!   retry, so the broker can detect duplicates.
+//! - If a batch with a sequence number fails permanently, it leaves a *sequence gap* and the broker
+//!   would reject later batches. Once nothing is in flight, later batches that were certainly not
+//!   written get new sequence numbers under the next producer epoch. Batches that may have been
+//!   written fail as uncertain and are never resent, so nothing is written twice.
+//! - A transaction is all or nothing: once one of its batches fails or an abort is requested, no
+//!   more of its batches are sent, and the next transaction uses a new epoch.
+//! - Memory is charged when a record is accepted and released when its batch completes. `append`
+//!   fails at the limit.
 
 mod answer;
 mod slot;
@@ -37,103 +41,106 @@ use crate::record::Record;
 /// A point on the caller's monotonic clock, in nanoseconds.
 pub(crate) type Nanos = u64;
 
-/// One partition's place in the accumulator, handed out by [`Accumulator::slot`].
+/// Identifies one partition's state in the accumulator; returned by [`Accumulator::slot`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SlotId(u32);
 
 impl SlotId {
-    /// The place as an index into a table that is kept beside the accumulator.
+    /// Returns the id as an index, for tables kept alongside the accumulator.
     pub(crate) fn index(self) -> usize {
         self.0 as usize
     }
 }
 
-/// Names a batch; later batches have larger ids.
+/// Identifies a batch. Later batches have larger ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchId(u64);
 
-/// Who an idempotent producer is: what the broker knows it by.
+/// The producer id and epoch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
 }
 
-/// What the machine is held to. Times in nanoseconds.
+/// The accumulator's settings. Times are in nanoseconds.
 #[derive(Debug, Clone)]
 pub(crate) struct Policy {
-    /// How batches are built.
+    /// Size limits and compression of batches.
     pub(crate) draft: DraftLimits,
-    /// All records accepted and not done.
+    /// Maximum total size of records that are accepted but not yet completed.
     pub(crate) memory_bytes: usize,
-    /// How long a batch that is not full waits for more records.
+    /// How long a partial batch waits for more records.
     pub(crate) linger: Nanos,
-    /// Batches of one partition sent and not answered. At most 5 for an idempotent producer: the broker
-    /// remembers no more (KIP-679).
+    /// Maximum in-flight batches per partition. At most 5 for an idempotent producer, because the
+    /// broker retains only the last 5 for deduplication.
     pub(crate) in_flight_max: usize,
-    /// From acceptance until a record is given up.
+    /// How long after acceptance an undelivered record fails.
     pub(crate) delivery_timeout: Nanos,
-    /// The first pause before a retry; it doubles up to `backoff_max`.
+    /// Initial retry backoff; doubles up to `backoff_max`.
     pub(crate) backoff: Nanos,
     pub(crate) backoff_max: Nanos,
-    /// Whether batches are numbered.
+    /// Whether batches carry sequence numbers.
     pub(crate) idempotent: bool,
-    /// Starts the jitter of the pauses.
+    /// Seed for the backoff jitter.
     pub(crate) seed: u64,
 }
 
-/// What must happen next.
+/// Work that the accumulator's caller must perform.
 #[derive(Debug)]
 pub(crate) enum Action<C> {
-    /// Send `batch` to the leader of `slot`'s partition, after everything this call said before it.
+    /// Send `batch` to the leader of `slot`'s partition, after all earlier `Send` actions.
     Send { slot: SlotId, batch: BatchId, bytes: Bytes },
-    /// Records `first..first + count` of the batch that handed out `completion` are done.
+    /// Complete the records `first..first + count` of the batch that `completion` belongs to.
     Done { completion: C, first: u32, count: u32, outcome: Result<Delivered, SendError> },
-    /// The leader of `slot`'s partition may have changed: ask again before the retry.
+    /// Refresh the metadata of `slot`'s partition before the retry, because its leader may have
+    /// changed.
     Refresh { slot: SlotId },
 }
 
 /// Why a record was not accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// The memory limit is reached; room returns when batches are done.
+    /// The memory limit is reached; memory is released as batches complete.
     Full,
-    /// The record alone is larger than a batch may be.
+    /// The record alone exceeds the maximum record size.
     TooLarge { bytes: usize, bytes_max: usize },
 }
 
-/// Where an accepted record will be reported.
+/// Identifies an accepted record's result.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Placed<C> {
     /// Shared by all records of the batch.
     pub(crate) completion: C,
-    /// This record's place among them.
+    /// The record's index within the batch.
     pub(crate) index: u32,
 }
 
-/// See the file's first lines. `C` is what the caller keeps per batch to report to its records.
+/// Batches records per partition; see the module documentation. `C` is the caller's per-batch
+/// handle for reporting results.
 #[derive(Debug)]
 pub(crate) struct Accumulator<C> {
     shared: Shared,
     slots: Vec<Slot<C>>,
-    /// Slots that may have something to do now, each once.
+    /// Slots that may have work to do, without duplicates.
     ready: VecDeque<SlotId>,
-    /// When else to look at a slot; `Slot::wake` holds the same time.
+    /// Wake-up times of slots, mirrored in `Slot::wake`.
     timers: BTreeSet<(Nanos, SlotId)>,
     closing: bool,
 }
 
-/// What all slots share.
+/// State shared by all slots.
 #[derive(Debug)]
 struct Shared {
     policy: Policy,
     identity: Option<Identity>,
     used_bytes: usize,
     next_batch: u64,
-    /// Accepted and not done: each batch by the id it began with, and into how many pieces it was split.
+    /// Incomplete batches by their original id, with the number of incomplete pieces after splits.
     incomplete: BTreeMap<BatchId, u32>,
     jitter: u64,
-    /// The open transaction will be aborted: nothing more of it is sent.
+    /// Whether the open transaction must be aborted, so that none of its remaining batches are
+    /// sent.
     is_doomed: bool,
 }
 
@@ -153,14 +160,15 @@ impl<C: Clone + Default> Accumulator<C> {
         Self { shared, slots: Vec::new(), ready, timers, closing: false }
     }
 
-    /// A place for one more partition.
+    /// Adds a slot for another partition.
     pub(crate) fn slot(&mut self) -> SlotId {
         let id = SlotId(u32::try_from(self.slots.len()).expect("partitions are counted in an i32"));
         self.slots.push(Slot::new(id));
         id
     }
 
-    /// Accepts a record for `slot`, to be sent once its batch is full or has waited long enough.
+    /// Appends a record to the slot's open batch, which is sent when it is full or its linger time
+    /// ends.
     pub(crate) fn append(
         &mut self,
         now: Nanos,
@@ -174,7 +182,8 @@ impl<C: Clone + Default> Accumulator<C> {
         if record_bytes > bytes_max {
             return Err(Refused::TooLarge { bytes: record_bytes, bytes_max });
         }
-        // A record larger than all the memory is let in when nothing else is, so that it cannot wait for ever.
+        // Always accept a record when the buffer is empty, so that one larger than the limit does
+        // not block forever.
         let is_first = shared.used_bytes == 0;
         if shared.used_bytes + record_bytes > shared.policy.memory_bytes && !is_first {
             return Err(Refused::Full);
@@ -187,7 +196,8 @@ impl<C: Clone + Default> Accumulator<C> {
         Ok(placed)
     }
 
-    /// Moves on whatever can be moved at `now`. Call it after every change and when [`Self::wake_at`] has come.
+    /// Emits the actions that are due at `now`. Call it after every change and at
+    /// [`Self::wake_at`].
     pub(crate) fn poll(&mut self, now: Nanos, actions: &mut Vec<Action<C>>) {
         while let Some(&(at, slot)) = self.timers.first() {
             if at > now {
@@ -211,7 +221,7 @@ impl<C: Clone + Default> Accumulator<C> {
         }
     }
 
-    /// Tells what became of a batch that [`Action::Send`] named.
+    /// Handles the result of a batch that was emitted in an [`Action::Send`].
     pub(crate) fn answered(
         &mut self,
         now: Nanos,
@@ -223,7 +233,7 @@ impl<C: Clone + Default> Accumulator<C> {
         self.mark_ready(slot);
     }
 
-    /// Sends every open batch without waiting for more records.
+    /// Makes every open batch ready to send without waiting for its linger time.
     pub(crate) fn flush(&mut self) {
         for index in 0..self.slots.len() {
             if self.slots[index].flush() {
@@ -232,21 +242,22 @@ impl<C: Clone + Default> Accumulator<C> {
         }
     }
 
-    /// From now on no batch waits for more records.
+    /// Flushes the open batches and disables lingering from now on.
     pub(crate) fn close(&mut self) {
         self.closing = true;
         self.flush();
     }
 
-    /// Gives up everything, with `reason` for each record. Batches in flight are reported too; their answers are
-    /// ignored when they come.
+    /// Fails all batches with `reason`, or as uncertain if they may have been written. Later
+    /// responses to in-flight batches are ignored.
     pub(crate) fn fail_all(&mut self, reason: &SendError, actions: &mut Vec<Action<C>>) {
         for slot in &mut self.slots {
             slot.fail_all(reason, &mut self.shared, actions);
         }
     }
 
-    /// Gives up what is not in flight, and what comes back without having been delivered.
+    /// Fails all batches that are not in flight, and in-flight batches that turn out not to be
+    /// delivered.
     pub(crate) fn doom(&mut self) {
         self.shared.is_doomed = true;
         for index in 0..self.slots.len() {
@@ -254,7 +265,8 @@ impl<C: Clone + Default> Accumulator<C> {
         }
     }
 
-    /// Begins a transaction, when everything of the one before is done. Under another identity numbers begin at 0.
+    /// Starts a transaction; all earlier batches must be complete. Sequence numbers restart at 0 if
+    /// `identity` changed.
     pub(crate) fn begin(&mut self, identity: Identity) {
         debug_assert!(self.oldest().is_none(), "transactions of a producer follow one another");
         if self.shared.identity != Some(identity) {
@@ -269,7 +281,7 @@ impl<C: Clone + Default> Accumulator<C> {
         self.shared.policy.idempotent && self.shared.identity.is_none()
     }
 
-    /// The producer id that [`Self::needs_identity`] asked for.
+    /// Sets the producer id and epoch; see [`Self::needs_identity`].
     pub(crate) fn set_identity(&mut self, identity: Identity) {
         self.shared.identity = Some(identity);
         for index in 0..self.slots.len() {
@@ -277,27 +289,27 @@ impl<C: Clone + Default> Accumulator<C> {
         }
     }
 
-    /// Whether `poll` has something to do now.
+    /// Returns whether `poll` has work to do now.
     pub(crate) fn wants_a_look(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// When `poll` has something to do although nothing happens before; the past when it is to be called at once.
+    /// Returns when `poll` must next be called if nothing else changes; 0 means immediately.
     pub(crate) fn wake_at(&self) -> Option<Nanos> {
         if self.ready.is_empty() { self.timers.first().map(|&(at, _)| at) } else { Some(0) }
     }
 
-    /// The oldest batch that is not done.
+    /// Returns the oldest incomplete batch.
     pub(crate) fn oldest(&self) -> Option<BatchId> {
         self.shared.incomplete.keys().next().copied()
     }
 
-    /// The newest batch that is not done.
+    /// Returns the newest incomplete batch.
     pub(crate) fn newest(&self) -> Option<BatchId> {
         self.shared.incomplete.keys().next_back().copied()
     }
 
-    /// Bytes accepted and not done.
+    /// Returns the size of all incomplete batches in bytes.
     pub(crate) fn used_bytes(&self) -> usize {
         self.shared.used_bytes
     }
@@ -321,12 +333,12 @@ impl Shared {
         id
     }
 
-    /// One piece more of the batch that began as `origin`.
+    /// Counts one more incomplete piece of the batch `origin`.
     fn begin(&mut self, origin: BatchId) {
         *self.incomplete.entry(origin).or_insert(0) += 1;
     }
 
-    /// One piece of it is done.
+    /// Marks one piece of the batch `origin` as complete.
     fn end(&mut self, origin: BatchId) {
         if let Some(pieces) = self.incomplete.get_mut(&origin) {
             *pieces -= 1;
@@ -336,9 +348,9 @@ impl Shared {
         }
     }
 
-    /// The pause before attempt `attempts + 1`: doubling, capped, a fifth more or less.
+    /// Returns the backoff after `attempts` failures: exponential, capped, with ±20% jitter.
     fn backoff(&mut self, attempts: u32) -> Nanos {
-        // xorshift64: the jitter only has to keep producers from retrying in step.
+        // xorshift64 is enough: the jitter only has to keep producers from retrying in lockstep.
         self.jitter ^= self.jitter << 13;
         self.jitter ^= self.jitter >> 7;
         self.jitter ^= self.jitter << 17;
@@ -347,8 +359,8 @@ impl Shared {
         pause - pause / 5 + self.jitter % (pause / 5 * 2 + 1)
     }
 
-    /// Leaves the identity that `slot` used behind, because its numbers have a hole. If another slot has done so
-    /// already, the newer one serves.
+    /// Bumps the producer epoch after a sequence gap under `used`, unless another slot has already
+    /// done so.
     fn abandon(&mut self, used: Identity) {
         if self.identity == Some(used) {
             self.identity = used.epoch.next().map(|epoch| Identity { id: used.id, epoch });

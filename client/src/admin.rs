@@ -1,4 +1,5 @@
-//! Changes and describes topics.
+//! The admin client, with its topic, configuration and offset operations. Submodules add the other
+//! operations.
 
 pub(crate) mod formats;
 pub(crate) mod groups;
@@ -29,7 +30,13 @@ use crate::dialect::Peer;
 use crate::error::ClientError;
 use crate::view::{ClusterView, TopicView};
 
-/// Creates, describes, changes and deletes topics. Cheap to clone.
+/// An admin client for topics, settings, groups, transactions, ACLs, users and replica placement.
+/// Cheap to clone.
+///
+/// Every method fails with [`ClientError::Channel`] if the broker is unreachable or the request
+/// times out, and with [`ClientError::Rejected`] if the broker returns an error code, such as an
+/// authorization failure. Only the topic, configuration and offset operations work over the native
+/// protocol; the others fail there with [`ClientError::Config`].
 ///
 /// ```no_run
 /// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
@@ -46,46 +53,49 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Works on `cluster`.
+    /// Creates an admin client that shares the connections of `cluster`.
     pub fn new(cluster: &Cluster) -> Self {
         Self { cluster: cluster.clone() }
     }
 
-    /// Creates a topic; it can be used when this returns.
+    /// Creates a topic (CreateTopics). The topic is usable when this returns.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with, for example, [`ErrorCode::TopicAlreadyExists`] or [`ErrorCode::InvalidConfig`].
+    /// [`ClientError::Rejected`] with [`ErrorCode::TopicAlreadyExists`] if the name is taken,
+    /// [`ErrorCode::InvalidConfig`] if a setting is invalid, or another code from the broker.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<(), ClientError> {
         let verdict = self.peer().await?.create_topic(topic).await?;
         self.cluster.doubt_topic(&topic.name);
         accept(verdict)
     }
 
-    /// Deletes a topic with all its records.
+    /// Deletes a topic and all its records (DeleteTopics).
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], or another refusal.
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for any
+    /// other broker error.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
         let verdict = self.peer().await?.delete_topic(name).await?;
         self.cluster.doubt_topic(name);
         accept_for(name, verdict)
     }
 
-    /// Gives a topic more partitions, `count` in all. Keyed records then go to other partitions than before.
+    /// Increases a topic's partition count to `count` (CreatePartitions). This changes which
+    /// partition a key maps to.
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], or [`ClientError::Refused`] with [`ErrorCode::InvalidPartitions`] unless `count`
-    /// is more than there are.
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] with
+    /// [`ErrorCode::InvalidPartitions`] if `count` is not above the current count.
     pub async fn create_partitions(&self, name: &str, count: i32) -> Result<(), ClientError> {
         let verdict = self.peer().await?.create_partitions(name, count).await?;
         self.cluster.doubt_topic(name);
         accept_for(name, verdict)
     }
 
-    /// Every topic, by name.
+    /// Lists all topics, including internal ones, sorted by name (Metadata).
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers.
+    /// [`ClientError::Channel`] if no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicListing>, ClientError> {
         let metadata = self.cluster.all_topics().await?;
         let mut listed: Vec<TopicListing> = metadata
@@ -103,19 +113,21 @@ impl Admin {
         Ok(listed)
     }
 
-    /// A topic's partitions as the cluster sees them now.
+    /// Returns a topic's partitions, leaders and replicas, bypassing the metadata cache (Metadata).
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], or another refusal.
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for any
+    /// other broker error.
     pub async fn describe_topic(&self, name: &str) -> Result<Rc<TopicView>, ClientError> {
         self.cluster.doubt_topic(name);
         self.cluster.topic(name).await
     }
 
-    /// A topic's settings, all of them, by name.
+    /// Returns all settings of a topic, including defaults, sorted by name (DescribeConfigs).
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], or another refusal.
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for any
+    /// other broker error.
     pub async fn describe_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>, ClientError> {
         match self.peer().await?.describe_configs(Resource::Topic(topic)).await? {
             Ok(mut entries) => {
@@ -126,10 +138,12 @@ impl Admin {
         }
     }
 
-    /// Changes single settings of a topic; the others stay as they are.
+    /// Sets or resets the given topic settings and leaves the others unchanged
+    /// (IncrementalAlterConfigs, KIP-339).
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], or [`ClientError::Refused`] with [`ErrorCode::InvalidConfig`].
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] with
+    /// [`ErrorCode::InvalidConfig`] if a name or value is invalid.
     pub async fn alter_configs(
         &self,
         topic: &str,
@@ -139,10 +153,12 @@ impl Admin {
         accept_for(topic, verdict)
     }
 
-    /// Changes single settings of a broker; the others stay as they are.
+    /// Sets or resets the given settings of the broker with id `broker` and leaves the others
+    /// unchanged (IncrementalAlterConfigs, KIP-339).
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`ErrorCode::InvalidConfig`] or [`ErrorCode::InvalidRequest`].
+    /// [`ClientError::Rejected`] with [`ErrorCode::InvalidConfig`] or [`ErrorCode::InvalidRequest`]
+    /// if a setting is invalid or cannot be changed.
     pub async fn alter_broker_configs(
         &self,
         broker: i32,
@@ -153,11 +169,12 @@ impl Admin {
         accept(verdict)
     }
 
-    /// Deletes a partition's records before `before`; `None` deletes all there are. Answers the offset at which the
-    /// partition begins then.
+    /// Deletes a partition's records below the offset `before`, or all of them if it is `None`
+    /// (DeleteRecords, KIP-107). Returns the new log start offset.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`ErrorCode::OffsetOutOfRange`] for an offset beyond the end.
+    /// [`ClientError::Rejected`] with [`ErrorCode::OffsetOutOfRange`] if `before` is beyond the end
+    /// of the partition. Otherwise as [`Self::list_offset`].
     pub async fn delete_records(
         &self,
         topic: &str,
@@ -173,10 +190,13 @@ impl Admin {
         .await
     }
 
-    /// Finds an offset of a partition.
+    /// Looks up an offset of a partition on its leader (ListOffsets). Retriable errors are retried
+    /// for [`metadata_timeout`](crate::ClusterConfig::metadata_timeout).
     ///
     /// # Errors
-    /// [`ClientError::NoSuchPartition`], [`ClientError::NoLeader`], or another refusal.
+    /// [`ClientError::NoSuchTopic`] or [`ClientError::NoSuchPartition`] if the partition does not
+    /// exist; [`ClientError::NoLeader`] if it still has no leader at the timeout;
+    /// [`ClientError::Rejected`] for any other broker error.
     pub async fn list_offset(
         &self,
         topic: &str,
@@ -207,10 +227,10 @@ impl Admin {
         .await
     }
 
-    /// The brokers and the cluster's name, asked for now.
+    /// Returns the cluster id and the live brokers, bypassing the metadata cache (Metadata).
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers.
+    /// [`ClientError::Channel`] if no broker responds.
     pub async fn describe_cluster(&self) -> Result<ClusterView, ClientError> {
         self.cluster.refresh_view().await
     }
@@ -242,7 +262,8 @@ impl Admin {
         }
     }
 
-    /// Asks a partition's leader again while it is not ready or has moved, for as long as the configuration allows.
+    /// Runs `attempt`, refreshing the topic's metadata and retrying after retriable errors until
+    /// `metadata_timeout`.
     async fn patiently<T>(
         &self,
         topic: &str,

@@ -1,4 +1,4 @@
-//! Questions to a broker and its answers, in neither dialect's words.
+//! Request and response types that are independent of the wire protocol.
 
 use std::rc::Rc;
 
@@ -23,18 +23,18 @@ pub(crate) struct ProducePart {
     pub(crate) batch: Bytes,
 }
 
-/// What became of one batch.
+/// The Produce result for one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Produced {
     pub(crate) error: ErrorCode,
     pub(crate) message: Option<String>,
-    /// -1 when not told.
+    /// -1 if the broker did not return an offset.
     pub(crate) base_offset: i64,
     /// -1 when the topic keeps the producer's timestamps.
     pub(crate) log_append_time_ms: i64,
 }
 
-/// How much to fetch, and how long to wait for it.
+/// The size limits, wait time and isolation level of a fetch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FetchLimits {
     pub(crate) isolation: Isolation,
@@ -53,69 +53,69 @@ pub(crate) struct FetchPart {
     pub(crate) leader_epoch: i32,
 }
 
-/// What a fetch of one partition brought.
+/// The Fetch result for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FetchedPart {
     pub(crate) error: ErrorCode,
-    /// How far it can be read in the isolation that was asked for.
+    /// The high watermark or, with `read_committed`, the last stable offset.
     pub(crate) readable: i64,
-    /// Transactions whose records must not be shown, by their first offset.
+    /// Aborted transactions whose records must be skipped.
     pub(crate) aborted: Vec<Aborted>,
-    /// Whole batches; the last may be cut off.
+    /// Record batches; the last one may be truncated.
     pub(crate) records: Bytes,
 }
 
-/// An aborted transaction among the records of a partition.
+/// An aborted transaction listed in a Fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Aborted {
     pub(crate) producer_id: i64,
-    /// Its first record's.
+    /// The offset of the transaction's first record.
     pub(crate) first_offset: i64,
 }
 
-/// One partition whose offset is wanted.
+/// One partition of a ListOffsets request.
 #[derive(Debug, Clone)]
 pub(crate) struct OffsetPart {
     pub(crate) topic: Rc<TopicRef>,
     pub(crate) partition: i32,
-    /// Milliseconds since 1970, or one of the constants below.
+    /// Unix milliseconds, or [`LATEST`], [`EARLIEST`] or [`MAX_TIMESTAMP`].
     pub(crate) timestamp: i64,
 }
 
-/// After the newest record.
+/// ListOffsets timestamp that selects the end offset.
 pub(crate) const LATEST: i64 = -1;
-/// The oldest record that is still there.
+/// ListOffsets timestamp that selects the log start offset.
 pub(crate) const EARLIEST: i64 = -2;
-/// The record with the largest timestamp.
+/// ListOffsets timestamp that selects the record with the largest timestamp.
 pub(crate) const MAX_TIMESTAMP: i64 = -3;
 
-/// The offset found.
+/// The ListOffsets result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetFound {
     pub(crate) error: ErrorCode,
-    /// -1 when no record is that young.
+    /// -1 if no record is at or after the requested timestamp.
     pub(crate) offset: i64,
-    /// -1 when the offset is not a record's.
+    /// -1 for earliest and latest lookups.
     pub(crate) timestamp: i64,
 }
 
-/// How a request about something ended: nothing, or the broker's refusal.
+/// The error code and optional message that a broker returned for one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) error: ErrorCode,
     pub(crate) message: Option<String>,
 }
 
-/// By which rules a cluster's transactions go.
+/// The transaction protocol that a cluster uses, from its `transaction.version` feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rules {
-    /// The producer announces what it will write to, and keeps its epoch (KIP-98).
+    /// The producer adds partitions to a transaction explicitly and keeps its epoch (KIP-98).
     Announced,
-    /// Partitions join by themselves, and each transaction has an epoch of its own (KIP-890).
+    /// Partitions are added implicitly, and the epoch is bumped after every transaction (KIP-890).
     EpochEach,
 }
 
-/// Who writes in a transaction.
+/// The transactional id and transaction version of a producer.
 #[derive(Debug, Clone)]
 pub(crate) struct Writer {
     /// The transactional id.

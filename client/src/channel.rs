@@ -1,4 +1,5 @@
-//! One connection: requests go out in the order of their calls, many at a time, and each answer finds its caller.
+//! A pipelined connection to a broker: requests are sent in call order, and responses are matched
+//! by correlation id.
 
 mod framing;
 mod intake;
@@ -24,10 +25,10 @@ use self::intake::Intake;
 use crate::config::ClusterConfig;
 use crate::error::ChannelError;
 
-/// Slices handed to one gathered send; the kernel takes at most 1024.
+/// Maximum number of slices in one vectored write; the kernel's limit is 1024.
 const SLICES_MAX: usize = 256;
 
-/// A connection. It ends when the last handle is dropped.
+/// A handle to a connection, which is closed when the last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Channel(Rc<Handle>);
 
@@ -47,7 +48,7 @@ struct Shared {
     next_correlation: Cell<i32>,
     lines: RefCell<Lines>,
     in_flight: Semaphore,
-    /// Something to send, or the end.
+    /// Wakes the send task when a request is queued or the connection closes.
     wake: Notify,
     ended: Notify,
 }
@@ -56,13 +57,13 @@ struct Shared {
 struct Lines {
     outgoing: VecDeque<Outgoing>,
     waiting: VecDeque<Waiting>,
-    /// Why the connection is of no more use.
+    /// Why the connection was closed, if it was.
     end: Option<String>,
 }
 
 struct Outgoing {
     segments: Vec<Bytes>,
-    /// Told when the bytes were handed to the network, for requests that get no answer.
+    /// For requests without a response: completed once the bytes are written to the socket.
     sent: Option<Waiting>,
 }
 
@@ -72,19 +73,19 @@ struct Waiting {
     _permit: Permit,
 }
 
-/// Room for one more request on the way.
+/// A permit for one in-flight request.
 pub(crate) struct Admission(Permit);
 
-/// An answer that has not come yet.
+/// A response that has not arrived yet.
 pub(crate) struct Pending {
     reply: OneReceiver<Bytes>,
 }
 
-/// Whether a request is answered.
+/// Whether a request has a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expect {
     Answer,
-    /// The request is never answered (Kafka's acks 0): it is done when it was handed to the network.
+    /// The request has no response (acks=0) and completes once it is written to the socket.
     Nothing,
 }
 
@@ -98,7 +99,7 @@ impl Channel {
     ) -> Result<Self, ChannelError> {
         let failed = |reason: String| ChannelError::Connect { address: address.to_owned(), reason };
         let found = resolve(world, address, config.dialect.default_port()).await.map_err(failed)?;
-        let mut reason = "the name has no address".to_owned();
+        let mut reason = "the host name did not resolve".to_owned();
         for candidate in found {
             let opened = async {
                 let stream = world.connect(candidate).await.map_err(|error| error.to_string())?;
@@ -110,7 +111,7 @@ impl Channel {
                 }
                 Ok(Err(error)) => reason = error,
                 Err(_elapsed) => {
-                    reason = format!("no answer within {} ms", config.connect_timeout.as_millis());
+                    reason = format!("no response within {} ms", config.connect_timeout.as_millis());
                 }
             }
         }
@@ -137,18 +138,18 @@ impl Channel {
         Self(Rc::new(Handle { shared }))
     }
 
-    /// Waits until one more request may be on its way.
+    /// Waits until the number of in-flight requests is below the limit.
     pub(crate) async fn admit(&self) -> Admission {
         Admission(self.0.shared.in_flight.acquire(1).await)
     }
 
-    /// The same, if there is room now.
+    /// Like [`Self::admit`], but returns `None` instead of waiting.
     pub(crate) fn try_admit(&self) -> Option<Admission> {
         self.0.shared.in_flight.try_acquire(1).map(Admission)
     }
 
-    /// Queues a request; the order of calls is the order on the wire. `encode` is given the correlation id and
-    /// answers the frame in segments that are sent one after the other without being joined.
+    /// Queues a request; requests are sent in call order. `encode` receives the correlation id and
+    /// returns the frame as segments, which are written without being concatenated.
     pub(crate) fn submit(
         &self,
         admission: Admission,
@@ -178,8 +179,8 @@ impl Channel {
         Ok(Pending { reply })
     }
 
-    /// Waits for an answer, at most `timeout`. After that the connection is closed: answers come in order, so
-    /// nothing behind the late one would come either.
+    /// Waits up to `timeout` for a response. A timeout closes the connection, because responses
+    /// arrive in order and all later ones would be late too.
     pub(crate) async fn answer(
         &self,
         world: &World,
@@ -192,30 +193,30 @@ impl Channel {
             Ok(Err(_dropped)) => Err(shared.lost_now()),
             Err(_elapsed) => {
                 let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-                shared.end(&format!("an answer took longer than {timeout_ms} ms"));
+                shared.end(&format!("a response took longer than {timeout_ms} ms"));
                 Err(ChannelError::TimedOut { address: shared.address.clone(), timeout_ms })
             }
         }
     }
 
-    /// Closes the connection because of something the peer sent.
+    /// Closes the connection because the peer sent invalid data, and returns the matching error.
     pub(crate) fn malformed(&self, what: impl Into<String>) -> ChannelError {
         let what = what.into();
         self.0.shared.end(&what);
         ChannelError::Malformed { address: self.0.shared.address.clone(), what }
     }
 
-    /// Whether it can still be used.
+    /// Returns whether the connection is still open.
     pub(crate) fn is_alive(&self) -> bool {
         self.0.shared.lines.borrow().end.is_none()
     }
 
-    /// Ends when the connection does.
+    /// Waits until the connection is closed.
     pub(crate) async fn ended(&self) {
         self.0.shared.until_end().await;
     }
 
-    /// The same without keeping it open.
+    /// Like [`Self::ended`], but the future does not keep the connection open.
     pub(crate) fn until_end(&self) -> impl Future<Output = ()> + 'static {
         let shared = Rc::clone(&self.0.shared);
         async move { shared.until_end().await }
@@ -228,13 +229,13 @@ impl Channel {
 }
 
 impl Shared {
-    /// Ends the connection: nobody gets an answer any more.
+    /// Closes the connection and fails all pending requests.
     fn end(&self, reason: &str) {
         let mut lines = self.lines.borrow_mut();
         if lines.end.is_none() {
             lines.end = Some(reason.to_owned());
         }
-        // Dropped outside the borrow: a reply wakes its caller, a permit the next in line.
+        // Drop these outside the borrow: dropping a reply or a permit wakes another task.
         let dropped = (std::mem::take(&mut lines.waiting), std::mem::take(&mut lines.outgoing));
         drop(lines);
         drop(dropped);
@@ -255,7 +256,7 @@ impl Shared {
         self.lost(lines.end.as_deref().unwrap_or("the request was dropped"))
     }
 
-    /// Ends when the connection does.
+    /// Waits until the connection is closed.
     async fn until_end(&self) {
         loop {
             let ended = self.ended.notified();
@@ -266,27 +267,27 @@ impl Shared {
         }
     }
 
-    /// Hands a whole answer to who waits for it.
+    /// Delivers a complete response frame to the request with the same correlation id.
     fn accept(&self, frame: Bytes) -> Result<(), String> {
         let correlation = self.framing.correlation(&frame)?;
         let mut lines = self.lines.borrow_mut();
-        // Kafka answers in order, so it is the first; a native peer may answer out of order.
+        // Kafka responses must arrive in request order; native responses may arrive in any order.
         let place = lines.waiting.iter().position(|waiting| waiting.correlation == correlation);
         match place {
             Some(place) if place == 0 || self.framing.is_unordered() => {
-                let waiting = lines.waiting.remove(place).expect("the place was just found");
+                let waiting = lines.waiting.remove(place).expect("the index was just found");
                 drop(lines);
-                // The caller may have lost patience; then the answer is of no use.
+                // The caller may have timed out, in which case the response is discarded.
                 let _unwanted = waiting.reply.send(frame).err();
                 Ok(())
             }
-            Some(_) => Err(format!("an answer out of order (correlation id {correlation})")),
-            None => Err(format!("an answer to no request (correlation id {correlation})")),
+            Some(_) => Err(format!("a response arrived out of order (correlation id {correlation})")),
+            None => Err(format!("a response matches no request (correlation id {correlation})")),
         }
     }
 }
 
-/// The halves of a connection, inside TLS if that is wanted.
+/// Splits a stream into its two halves, after a TLS handshake if TLS is configured.
 async fn open(
     world: &World,
     stream: Stream,
@@ -342,7 +343,7 @@ async fn send_all(shared: Rc<Shared>, mut sender: Sender) {
             let _unwanted = sent.reply.send(Bytes::new()).err();
         }
     }
-    // The receiving half may be waiting; this ends its wait.
+    // Closing the socket also wakes the receive task.
     sender.end().await;
 }
 
@@ -363,7 +364,7 @@ async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
         };
         match or(intake.read(&mut receiver), interrupted).await {
             Ok(0) if intake.is_empty() => break "the peer closed it".to_owned(),
-            Ok(0) => break "the peer closed it inside an answer".to_owned(),
+            Ok(0) => break "the peer closed it in the middle of a response".to_owned(),
             Ok(_) => {}
             Err(error) => break format!("receiving failed: {error}"),
         }
@@ -371,7 +372,7 @@ async fn receive_all(shared: Rc<Shared>, world: World, mut receiver: Receiver) {
     shared.end(&reason);
 }
 
-/// Finds the addresses of `host:port`, or of `host` with the default port.
+/// Resolves `host:port`, or `host` with the default port.
 async fn resolve(
     world: &World,
     address: &str,

@@ -1,4 +1,4 @@
-//! The way into a cluster: connections to its brokers, and what is known of its topics.
+//! The client's entry point: a pool of broker connections and a cache of cluster metadata.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,9 +14,9 @@ use crate::dialect::Peer;
 use crate::error::{ChannelError, ClientError};
 use crate::view::{ClusterView, Metadata, TopicView};
 
-/// A cluster that was reached. Cheap to clone: clones share connections and what is known of topics.
+/// A connection pool and metadata cache for one cluster. Clones are cheap and share both.
 ///
-/// It lives on the thread on which it was made.
+/// A `Cluster` is not `Send`: it stays on the thread that created it.
 #[derive(Clone)]
 pub struct Cluster(Rc<Shared>);
 
@@ -27,13 +27,13 @@ struct Shared {
     peers: RefCell<BTreeMap<String, Place>>,
     view: RefCell<ClusterView>,
     topics: RefCell<BTreeMap<Rc<str>, Known>>,
-    /// Where the search for a broker that answers goes on.
+    /// Round-robin counter that selects the first broker to try.
     turn: Cell<usize>,
 }
 
 #[derive(Clone)]
 enum Place {
-    /// Somebody is connecting; wait and look again.
+    /// Another task is connecting and signals when it has finished.
     Connecting(Rc<Notify>),
     Connected(Peer),
 }
@@ -44,7 +44,7 @@ struct Known {
     is_stale: bool,
 }
 
-/// Whether a topic that does not exist may be created by asking for it.
+/// Whether a Metadata request may auto-create a missing topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Missing {
     Create,
@@ -52,11 +52,11 @@ pub(crate) enum Missing {
 }
 
 impl Cluster {
-    /// Reaches the cluster by one of the bootstrap addresses.
+    /// Connects to one of the bootstrap addresses and fetches the list of brokers.
     ///
     /// # Errors
-    /// [`ClientError::Channel`] with the last broker's reason if none answers, [`ClientError::Config`] without an
-    /// address.
+    /// [`ClientError::Channel`] with the last address's error if connecting or authenticating fails
+    /// for all of them; [`ClientError::Config`] if there is no bootstrap address.
     pub async fn connect(world: &World, config: ClusterConfig) -> Result<Self, ClientError> {
         if config.bootstrap.is_empty() {
             return Err(ClientError::Config("no bootstrap address is given".to_owned()));
@@ -74,7 +74,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The machine it runs on.
+    /// Returns the runtime handle (clock, network and tasks) that the client uses.
     pub fn world(&self) -> &World {
         &self.0.world
     }
@@ -83,15 +83,18 @@ impl Cluster {
         &self.0.config
     }
 
-    /// The brokers as last heard of.
+    /// Returns the cached cluster id and list of brokers, without sending a request.
     pub fn view(&self) -> ClusterView {
         self.0.view.borrow().clone()
     }
 
-    /// What is known of a topic, asking the cluster if nothing is or it may be out of date.
+    /// Returns a topic's metadata from the cache, or with a Metadata request if the entry is
+    /// missing or stale.
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], another refusal, or no broker answers.
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::Rejected`] for
+    /// other broker errors; [`ClientError::Channel`] if no broker responds within
+    /// `metadata_timeout`.
     pub async fn topic(&self, name: &str) -> Result<Rc<TopicView>, ClientError> {
         self.find_topic(name, Missing::Fail).await
     }
@@ -112,9 +115,9 @@ impl Cluster {
             let which = Which::Named { names: &names, auto_create: missing == Missing::Create };
             let answer = match self.ask_metadata(which).await {
                 Ok(answer) => answer,
-                // Brokers restart; the cluster was reached once, so it is worth waiting for.
+                // The cluster was reachable before, so its brokers may just be restarting.
                 Err(ClientError::Channel(error)) if shared.world.now() < deadline => {
-                    tracing::debug!(topic = name, %error, "no broker describes the topic");
+                    tracing::debug!(topic = name, %error, "topic metadata request failed on all brokers; retrying");
                     shared.world.sleep(shared.config.retry_pause).await;
                     continue;
                 }
@@ -129,11 +132,12 @@ impl Cluster {
                 Some(Err(code)) => *code,
                 None => ErrorCode::UnknownTopicOrPartition,
             };
-            // A topic that is being created has no leader, or is not known everywhere, for a moment.
+            // A topic that is being created may briefly have no leader or be unknown to some
+            // brokers.
             let is_missing = code == ErrorCode::UnknownTopicOrPartition;
             if is_missing && missing == Missing::Fail {
                 denials += 1;
-                // A broker that is behind the others has not heard of a new topic: another one is asked next.
+                // A lagging broker may not have a new topic yet, so try the next broker.
                 if denials >= shared.view.borrow().brokers.len() {
                     return Err(ClientError::NoSuchTopic(name.to_owned()));
                 }
@@ -150,7 +154,7 @@ impl Cluster {
         }
     }
 
-    /// What is known of a topic, unless that may be out of date.
+    /// Returns a topic's cached metadata unless it is stale or too old.
     pub(crate) fn fresh_topic(&self, name: &str) -> Option<Rc<TopicView>> {
         let topics = self.0.topics.borrow();
         let known = topics.get(name)?;
@@ -158,30 +162,30 @@ impl Cluster {
         (!known.is_stale && age < self.0.config.metadata_age_max).then(|| Rc::clone(&known.view))
     }
 
-    /// What is known of a topic, however old.
+    /// Returns a topic's cached metadata, regardless of age.
     pub(crate) fn known_topic(&self, name: &str) -> Option<Rc<TopicView>> {
         self.0.topics.borrow().get(name).map(|known| Rc::clone(&known.view))
     }
 
-    /// Notes that what is known of a topic turned out wrong.
+    /// Marks a topic's cached metadata as stale.
     pub(crate) fn doubt_topic(&self, name: &str) {
         if let Some(known) = self.0.topics.borrow_mut().get_mut(name) {
             known.is_stale = true;
         }
     }
 
-    /// The brokers, asked for now.
+    /// Fetches the current list of brokers.
     pub(crate) async fn refresh_view(&self) -> Result<ClusterView, ClientError> {
         let none = Which::Named { names: &[], auto_create: false };
         Ok(self.ask_metadata(none).await?.cluster)
     }
 
-    /// Every topic there is.
+    /// Fetches the metadata of all topics.
     pub(crate) async fn all_topics(&self) -> Result<Metadata, ClientError> {
         self.ask_metadata(Which::All).await
     }
 
-    /// Asks one broker after the other until one answers, and remembers the answer.
+    /// Sends a Metadata request to each broker in turn until one responds, and caches the response.
     async fn ask_metadata(&self, which: Which<'_>) -> Result<Metadata, ClientError> {
         let mut last = None;
         for address in self.addresses() {
@@ -196,12 +200,12 @@ impl Cluster {
                 }
                 Err(error @ ClientError::Refused { .. }) => return Err(error),
                 Err(error) => {
-                    tracing::debug!(address, %error, "a broker did not describe the cluster");
+                    tracing::debug!(address, %error, "metadata request failed");
                     last = Some(error);
                 }
             }
         }
-        // `connect` saw to it that there is an address.
+        // `connect` ensures that there is at least one address, so `last` is set.
         Err(last.unwrap_or(ClientError::Closed))
     }
 
@@ -224,13 +228,14 @@ impl Cluster {
                 Err(ErrorCode::UnknownTopicOrPartition) => {
                     topics.remove(&described.name);
                 }
-                // A passing trouble does not make what is known less true.
+                // Keep the cached metadata after a transient error.
                 Err(_) => {}
             }
         }
     }
 
-    /// Known brokers and bootstrap addresses, each once, beginning with another one each time.
+    /// Returns the addresses of known brokers, rotated on each call, followed by any other
+    /// bootstrap addresses.
     fn addresses(&self) -> Vec<String> {
         let mut addresses: Vec<String> =
             self.0.view.borrow().brokers.iter().map(crate::view::Broker::address).collect();
@@ -260,7 +265,7 @@ impl Cluster {
         Err(last.map_or(ClientError::Closed, ClientError::Channel))
     }
 
-    /// A connection to the broker of this number.
+    /// Returns a connection to the broker with id `broker`.
     pub(crate) async fn peer(&self, broker: i32) -> Result<Peer, ClientError> {
         let address = {
             let view = self.0.view.borrow();
@@ -276,7 +281,8 @@ impl Cluster {
         Ok(self.peer_at(&address).await?)
     }
 
-    /// The connection to `address`; made if there is none, by one caller for all who want it.
+    /// Returns the connection to `address`, opening it if needed. Concurrent callers share one
+    /// attempt.
     async fn peer_at(&self, address: &str) -> Result<Peer, ChannelError> {
         let shared = &self.0;
         loop {
@@ -296,7 +302,7 @@ impl Cluster {
         let done = Rc::new(Notify::new());
         let connecting = Place::Connecting(Rc::clone(&done));
         shared.peers.borrow_mut().insert(address.to_owned(), connecting);
-        // Whatever happens to this future, those who wait must not wait for ever.
+        // The guard wakes the waiting tasks even if this future fails or is dropped.
         let claim = Claim { cluster: self, address, done };
         let peer = Peer::connect(&shared.world, address, &shared.config).await;
         if let Ok(peer) = &peer {
@@ -308,7 +314,7 @@ impl Cluster {
     }
 }
 
-/// The right to connect to an address.
+/// Marks a connection attempt in progress. On drop, clears the mark and wakes the waiting tasks.
 struct Claim<'a> {
     cluster: &'a Cluster,
     address: &'a str,

@@ -1,4 +1,4 @@
-//! What a program may set, with defaults that suit most.
+//! Configuration of the cluster connection, the producer and the consumer.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use security::tls::Trust;
 use crate::consumer::position::OutOfRange;
 use crate::error::ClientError;
 
-/// Which protocol to speak.
+/// The wire protocol that the client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Dialect {
-    /// Kafka's own; works with any Kafka-compatible broker.
+    /// The Kafka protocol, which works with any Kafka-compatible broker.
     #[default]
     Kafka,
-    /// Corelog's native frames.
+    /// Corelog's native protocol.
     Native,
 }
 
 impl Dialect {
-    /// The port on which `corelog dev` serves it.
+    /// Returns the port on which a broker serves this protocol by default.
     pub const fn default_port(self) -> u16 {
         match self {
             Self::Kafka => 9092,
@@ -29,36 +29,38 @@ impl Dialect {
     }
 }
 
-/// How to reach a cluster.
+/// Connection settings for [`crate::Cluster::connect`].
 #[derive(Debug, Clone)]
 pub struct ClusterConfig {
-    /// Brokers to ask first, as `host:port`; without a port it is the dialect's default.
+    /// Bootstrap brokers as `host:port`. The port defaults to [`WireProtocol::default_port`].
     pub bootstrap: Vec<String>,
-    /// Which protocol to speak.
+    /// The wire protocol. Default: Kafka.
     pub dialect: Dialect,
-    /// How this program calls itself in the brokers' logs.
+    /// The `client.id` sent to brokers, which appears in their logs.
     pub client_id: String,
-    /// How long a connection may take to be made.
+    /// Timeout for the TCP connection and TLS handshake. Default: 10 s.
     pub connect_timeout: Duration,
-    /// How long an answer may take; the connection is closed after it.
+    /// Timeout for a response, after which the connection is closed. Default: 30 s.
     pub request_timeout: Duration,
-    /// How long to go on asking for a topic that has no leader yet, or is being created.
+    /// How long to retry while a topic is being created or a leader or coordinator is unavailable.
+    /// Default: 15 s.
     pub metadata_timeout: Duration,
-    /// How old what is known about a topic may become before it is asked for again.
+    /// Maximum age of cached topic metadata, like Kafka's `metadata.max.age.ms`. Default: 5
+    /// minutes.
     pub metadata_age_max: Duration,
-    /// The pause between two questions after a failure.
+    /// Delay before retrying a failed request. Default: 100 ms.
     pub retry_pause: Duration,
-    /// The largest answer accepted, in bytes.
+    /// Maximum response size in bytes. Default: 256 MiB.
     pub response_bytes_max: usize,
-    /// Requests on one connection without an answer yet.
+    /// Maximum number of in-flight requests per connection. Default: 256.
     pub in_flight_max: usize,
-    /// Speak TLS, with servers that these authorities vouch for.
+    /// If set, connect with TLS using these CA certificates and optional client certificate.
     pub trust: Option<Trust>,
-    /// Log in, with SCRAM-SHA-512.
+    /// If set, authenticate with SASL/SCRAM-SHA-512 using these credentials.
     pub login: Option<Login>,
 }
 
-/// Who logs in.
+/// A user name and password for SASL/SCRAM authentication (RFC 5802).
 #[derive(Debug, Clone)]
 pub struct Login {
     /// The user's name.
@@ -87,7 +89,8 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Asks `bootstrap` (comma-separated `host:port`) in Kafka's protocol.
+    /// Returns the default settings for the Kafka protocol, with `bootstrap` as a comma-separated
+    /// list of `host:port`.
     ///
     /// ```
     /// let config = client::ClusterConfig::kafka("broker-1:9092,broker-2:9092");
@@ -97,7 +100,8 @@ impl ClusterConfig {
         Self { bootstrap: addresses(bootstrap), ..Self::default() }
     }
 
-    /// Asks `bootstrap` (comma-separated `host:port`) in the native protocol.
+    /// Returns the default settings for the native protocol, with `bootstrap` as a comma-separated
+    /// list of `host:port`.
     pub fn native(bootstrap: &str) -> Self {
         Self { bootstrap: addresses(bootstrap), dialect: Dialect::Native, ..Self::default() }
     }
@@ -107,20 +111,20 @@ fn addresses(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
 
-/// Which copies of a record must be on disk before it counts as delivered.
+/// Which replicas must store a record before it counts as delivered; Kafka's `acks` setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acks {
-    /// None: handed to the network is enough, and losses go unnoticed.
+    /// `acks=0`: the record is written to the socket, and losses go unnoticed.
     None,
-    /// The leader's.
+    /// `acks=1`: the leader has stored the record.
     Leader,
-    /// Those of every replica in sync.
+    /// `acks=all`: all in-sync replicas have stored the record.
     #[default]
     All,
 }
 
 impl Acks {
-    /// The number on the wire.
+    /// Returns the `acks` value of a Produce request: 0, 1 or -1.
     pub const fn wire(self) -> i16 {
         match self {
             Self::None => 0,
@@ -130,43 +134,50 @@ impl Acks {
     }
 }
 
-/// How a producer works.
+/// Settings of a [`crate::Producer`].
 #[derive(Debug, Clone)]
 pub struct ProducerConfig {
-    /// What "delivered" means.
+    /// The required acknowledgements. Default: [`Acks::All`].
     pub acks: Acks,
-    /// Numbers batches so that retries are never written twice. Without effect with [`Acks::None`].
+    /// Whether batches carry sequence numbers so that retries are never written twice (KIP-98).
+    /// Ignored with [`Acks::None`]. Default: `true`.
     pub idempotent: bool,
-    /// How batches are compressed.
+    /// The compression codec for batches. Default: none.
     pub compression: Compression,
-    /// The codec's level; `None` is its default.
+    /// The compression level; `None` uses the codec's default.
     pub compression_level: Option<i32>,
-    /// How long a batch that is not full waits for more records.
+    /// How long a partial batch waits for more records, like `linger.ms`. Default: 1 ms.
     pub linger: Duration,
-    /// A batch is sent when it would exceed this many bytes, before compression.
+    /// Maximum batch size in bytes before compression, like `batch.size`. Default: 128 KiB.
     pub batch_bytes: usize,
-    /// One request carries at most about this many bytes of batches.
+    /// Approximate maximum size of the batches in one request, in bytes. Default: 8 MiB.
     pub request_bytes: usize,
-    /// The largest single record, with its batch's header.
+    /// Maximum size of one record in bytes, including the batch header. Default: 1 MiB.
     pub record_bytes_max: usize,
-    /// Records accepted and not yet delivered, in bytes; `send` waits when they are more.
+    /// Maximum total size of undelivered records in bytes, like `buffer.memory`. At the limit,
+    /// `send` waits. Default: 64 MiB.
     pub memory_bytes: usize,
-    /// How long `send` waits for memory before it fails with [`crate::SendError::Full`].
+    /// How long `send` waits for memory before it fails with [`crate::SendError::Full`]. Default:
+    /// 60 s.
     pub max_block: Duration,
-    /// Batches of one partition on their way at once: 1 to 5. A producer that is not idempotent keeps to 1,
-    /// because more could change the order when one fails.
+    /// Maximum in-flight batches per partition, from 1 to 5 (the default). A non-idempotent
+    /// producer always uses 1, because a retry could otherwise reorder records.
     pub in_flight_max: usize,
-    /// How long to try to deliver a record, counted from its acceptance.
+    /// How long after `send` accepts a record its delivery is retried, like `delivery.timeout.ms`.
+    /// Default: 120 s.
     pub delivery_timeout: Duration,
-    /// The first pause before a retry; it doubles up to `retry_pause_max`.
+    /// Initial retry backoff; doubles up to `retry_backoff_max`. Default: 50 ms.
     pub retry_pause: Duration,
-    /// The longest pause before a retry.
+    /// Maximum retry backoff. Default: 1 s.
     pub retry_pause_max: Duration,
-    /// Lets the cluster create a topic that does not exist, if it is set to.
+    /// Whether the broker may create a missing topic, if it has `auto.create.topics.enable` set.
+    /// Default: `true`.
     pub auto_create_topics: bool,
-    /// Has the producer write in transactions, which are this name's: see [`crate::Producer::begin`].
+    /// The `transactional.id`. If set, all records are written in transactions; see
+    /// [`crate::Producer::begin`].
     pub transactional_id: Option<String>,
-    /// How long a transaction may be open; then the cluster aborts it.
+    /// How long a transaction may be open before the transaction coordinator aborts it. Default: 60
+    /// s.
     pub transaction_timeout: Duration,
 }
 
@@ -195,15 +206,15 @@ impl Default for ProducerConfig {
 }
 
 impl ProducerConfig {
-    /// What would not work, said before anything is sent.
+    /// Validates the settings.
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         let complaint = if !(1..=5).contains(&self.in_flight_max) {
-            "in_flight_max must be 1 to 5: a broker remembers the last 5 batches of a producer"
+            "in_flight_max must be 1 to 5: a broker deduplicates only the last 5 batches of a producer"
         } else if self
             .compression_level
             .is_some_and(|level| !self.compression.level_is_valid(level))
         {
-            "the compression codec does not have this level"
+            "the compression codec does not support this compression level"
         } else if self.batch_bytes == 0 || self.memory_bytes == 0 {
             "batch_bytes and memory_bytes must be more than 0"
         } else if self.record_bytes_max > 1 << 30 || self.batch_bytes > 1 << 30 {
@@ -211,46 +222,51 @@ impl ProducerConfig {
         } else if self.transactional_id.as_ref().is_some_and(String::is_empty) {
             "a transactional id must not be empty"
         } else if self.transactional_id.is_some() && !(self.idempotent && self.acks == Acks::All) {
-            "transactions need numbered batches and acks all"
+            "transactions require idempotence and acks=all"
         } else {
             return Ok(());
         };
         Err(ClientError::Config(complaint.to_owned()))
     }
 
-    /// Whether batches are numbered.
+    /// Returns whether idempotence is in effect; acks=0 disables it.
     pub(crate) fn is_idempotent(&self) -> bool {
         self.idempotent && self.acks != Acks::None
     }
 }
 
-/// Which records of transactions a consumer is shown.
+/// Which transactional records a consumer returns; Kafka's `isolation.level` setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Isolation {
-    /// All of them, also of transactions that are open or were aborted.
+    /// `read_uncommitted`: all records, including those of open and aborted transactions.
     #[default]
     Uncommitted,
-    /// Only those of committed ones. Nothing is read from the first open transaction on, until it ends.
+    /// `read_committed`: skips aborted transactions and does not read past the start of an open
+    /// one.
     Committed,
 }
 
-/// How a consumer works.
+/// Settings of a [`crate::Consumer`].
 #[derive(Debug, Clone)]
 pub struct ConsumerConfig {
-    /// Which records of transactions it reads.
+    /// The isolation level. Default: [`Isolation::Uncommitted`].
     pub isolation: Isolation,
-    /// How long a broker may wait for `fetch_bytes_min` before it answers.
+    /// How long a broker may wait for `fetch_bytes_min`, like `fetch.max.wait.ms`. Default: 500 ms.
     pub fetch_wait_max: Duration,
-    /// A broker answers as soon as it has this many bytes.
+    /// The broker responds as soon as this many bytes are available, like `fetch.min.bytes`.
+    /// Default: 1.
     pub fetch_bytes_min: usize,
-    /// One answer carries at most about this many bytes.
+    /// Approximate maximum size of a fetch response in bytes, like `fetch.max.bytes`. Default: 16
+    /// MiB.
     pub fetch_bytes_max: usize,
-    /// One answer carries at most about this many bytes of one partition, and a partition is fetched ahead
-    /// while less than this is buffered.
+    /// Approximate maximum bytes per partition in a fetch response. A partition is also prefetched
+    /// while less than this is buffered. Default: 1 MiB.
     pub partition_bytes_max: usize,
-    /// What is fetched ahead of the program and waits for it, in bytes, after decompression.
+    /// Approximate maximum size of all prefetched records in bytes, after decompression. Default:
+    /// 64 MiB.
     pub buffered_bytes_max: usize,
-    /// What to do when an offset is not there (any more).
+    /// What to do when the fetch offset is out of range, like `auto.offset.reset`. Default:
+    /// [`OutOfRange::Earliest`].
     pub out_of_range: OutOfRange,
 }
 

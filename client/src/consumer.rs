@@ -1,4 +1,4 @@
-//! Reads records of the partitions that it is told to, from where it is told to, ahead of being asked for them.
+//! A consumer with manual partition assignment and background prefetching.
 
 pub(crate) mod fetched;
 mod fetcher;
@@ -20,10 +20,11 @@ use crate::cluster::Cluster;
 use crate::config::ConsumerConfig;
 use crate::error::{ClientError, ConsumeError};
 
-/// Reads partitions that are assigned to it by hand. In a group they are shared out: see [`crate::GroupConsumer`].
+/// Consumes manually assigned partitions (Fetch). For assignment by a consumer group, see
+/// [`crate::GroupConsumer`].
 ///
-/// It fetches ahead in the background, as far as its configuration lets it; [`Consumer::poll`] hands out what has
-/// arrived. Dropping it ends the fetching.
+/// A background task prefetches records within the limits of [`ConsumerConfig`], and
+/// [`Consumer::poll`] returns them. Dropping the consumer stops that task.
 ///
 /// ```no_run
 /// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
@@ -56,16 +57,16 @@ struct Shared {
     config: ConsumerConfig,
     parts: RefCell<Vec<Part>>,
     positions: RefCell<Positions<Fetched>>,
-    /// Brokers that have a question of ours.
+    /// Ids of the brokers with a request in flight.
     busy: RefCell<BTreeSet<i32>>,
     refreshing: RefCell<BTreeSet<Rc<str>>>,
     errors: RefCell<VecDeque<ConsumeError>>,
-    /// Something may be asked.
+    /// Wakes the fetch task when a request may be possible.
     wake: Notify,
-    /// Something may be handed out.
+    /// Wakes `poll` when records or an error may be available.
     arrived: Notify,
     is_closed: Cell<bool>,
-    /// Which partition is looked at first.
+    /// Round-robin counter that selects the first partition to consider.
     turn: Cell<usize>,
 }
 
@@ -73,15 +74,15 @@ struct Shared {
 struct Part {
     topic: Rc<str>,
     partition: i32,
-    /// How much to ask for: grows when a single batch turns out larger.
+    /// The partition's fetch size, which grows if a single batch does not fit.
     bytes_max: i32,
 }
 
-/// Errors that wait to be told, at most: a program that does not poll shall not gather them.
+/// Maximum number of queued errors, so that they do not pile up if the application stops polling.
 const ERRORS_MAX: usize = 16;
 
 impl Consumer {
-    /// A consumer for the topics of `cluster`, with nothing assigned.
+    /// Creates a consumer with no assigned partitions and starts its fetch task.
     pub fn new(cluster: &Cluster, config: ConsumerConfig) -> Self {
         let retry_pause = (Nanos::ZERO + cluster.config().retry_pause).get();
         let positions = Positions::new(
@@ -107,10 +108,11 @@ impl Consumer {
         Self { shared }
     }
 
-    /// Adds a partition, to be read from `seek` on. Assigning it again moves it there.
+    /// Assigns a partition, starting at `seek`. If it is already assigned, seeks to that position.
     ///
     /// # Errors
-    /// [`ConsumeError::Cluster`] if there is no such topic or partition.
+    /// [`ConsumeError::Cluster`] if the topic or partition does not exist, or its metadata cannot
+    /// be fetched.
     pub async fn assign(
         &self,
         topic: &str,
@@ -134,10 +136,10 @@ impl Consumer {
         Ok(())
     }
 
-    /// Adds every partition of a topic; answers how many there are.
+    /// Assigns all current partitions of a topic, starting at `seek`, and returns their number.
     ///
     /// # Errors
-    /// [`ConsumeError::Cluster`] if there is no such topic.
+    /// [`ConsumeError::Cluster`] if the topic does not exist, or its metadata cannot be fetched.
     pub async fn assign_topic(&self, topic: &str, seek: Seek) -> Result<usize, ConsumeError> {
         let view = self.shared.cluster.topic(topic).await?;
         for partition in &view.partitions {
@@ -146,14 +148,14 @@ impl Consumer {
         Ok(view.partitions.len())
     }
 
-    /// Takes a partition away; what was fetched of it and not handed out is forgotten.
+    /// Stops fetching a partition and discards its buffered records.
     pub(crate) fn withdraw(&self, topic: &str, partition: i32) {
         if let Some(id) = self.shared.find(topic, partition) {
             self.shared.positions.borrow_mut().withdraw(id);
         }
     }
 
-    /// Goes on reading an assigned partition elsewhere; what was fetched of it and not handed out is forgotten.
+    /// Moves an assigned partition to a new position and discards its buffered records.
     ///
     /// # Errors
     /// [`ConsumeError::Unassigned`] if the partition is not assigned.
@@ -164,7 +166,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Stops handing out and fetching a partition until it is resumed.
+    /// Stops fetching and returning records of a partition until [`Self::resume`]. Buffered records
+    /// are kept.
     ///
     /// # Errors
     /// [`ConsumeError::Unassigned`] if the partition is not assigned.
@@ -174,7 +177,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Goes on with a paused partition.
+    /// Resumes a paused partition.
     ///
     /// # Errors
     /// [`ConsumeError::Unassigned`] if the partition is not assigned.
@@ -186,13 +189,14 @@ impl Consumer {
         Ok(())
     }
 
-    /// The next records of one of the partitions, waiting at most `timeout` for some; `None` if none came. Partitions
-    /// take turns.
+    /// Returns the next records of one partition, or `None` if none arrive within `timeout`.
+    /// Partitions are served round-robin, and retriable errors are retried internally.
     ///
     /// # Errors
-    /// [`ConsumeError::Damaged`] and [`ConsumeError::OutOfRange`] for one partition: the others can be read on.
-    /// [`ConsumeError::Cluster`] when the cluster refuses; trouble that passes is waited out. `Unassigned` without an
-    /// assignment.
+    /// - [`ConsumeError::Damaged`] if a batch is corrupt, and [`ConsumeError::OutOfRange`] if an
+    ///   offset is out of range with [`crate::OutOfRange::Fail`]. Other partitions remain readable.
+    /// - [`ConsumeError::Cluster`] if a broker returns a non-retriable error.
+    /// - [`ConsumeError::Unassigned`] if no partition is assigned.
     pub async fn poll(&self, timeout: Duration) -> Result<Option<Fetched>, ConsumeError> {
         let shared = &self.shared;
         if shared.parts.borrow().is_empty() {
@@ -206,7 +210,7 @@ impl Consumer {
             }
             let taken = shared.positions.borrow_mut().take();
             if let Some((_, fetched)) = taken {
-                // There is room now.
+                // Buffer space was freed, so fetching can continue.
                 shared.wake.notify_one();
                 return Ok(Some(fetched));
             }
@@ -217,14 +221,16 @@ impl Consumer {
         }
     }
 
-    /// The offset of the next record that `poll` will show; `None` while it is being looked up, or if the partition
-    /// is not assigned.
+    /// Returns the offset of the next record that `poll` will return. `None` if the partition is
+    /// not assigned or the offset is still being looked up.
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
         let id = self.shared.find(topic, partition)?;
         self.shared.positions.borrow().consumed(id)
     }
 
-    /// How far the partition could be read when it was last fetched: the offset after its last readable record.
+    /// Returns the partition's high watermark (with [`crate::Isolation::Committed`], its last
+    /// stable offset) as of the last fetch. `None` if it is not assigned or has not been fetched
+    /// yet.
     pub fn high_watermark(&self, topic: &str, partition: i32) -> Option<i64> {
         let id = self.shared.find(topic, partition)?;
         self.shared.positions.borrow().high_watermark(id)
@@ -252,7 +258,7 @@ impl Shared {
     }
 }
 
-/// A number of bytes as the wire carries it.
+/// Converts a size to the protocols' `i32` fields, saturating.
 fn wire_bytes(bytes: usize) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX)
 }

@@ -1,4 +1,4 @@
-//! A broker that was reached, and the dialect spoken with it. Above this file nobody knows which one it is.
+//! A broker connection that hides which wire protocol is in use from the rest of the client.
 
 mod kafka;
 mod login;
@@ -35,7 +35,7 @@ use crate::share::session::{ShareAsk, SharePart, ShareSaid, ShareWho};
 use crate::transaction::Membership;
 use crate::view::Metadata;
 
-/// A connection to a broker. Cheap to clone; the connection ends with the last clone.
+/// A connection to a broker. Cheap to clone; it is closed when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Peer {
     speaker: Speaker,
@@ -47,23 +47,23 @@ enum Speaker {
     Native(native::Speaker),
 }
 
-/// A produce request on its way.
+/// An in-flight produce request.
 pub(crate) enum PendingProduce {
     Kafka(kafka::PendingProduce),
     Native(native::PendingProduce),
 }
 
 macro_rules! each {
-    ($self:ident, $speaker:ident => $call:expr) => {
+    ($self:ident, $connection:ident => $call:expr) => {
         match &$self.speaker {
-            Speaker::Kafka($speaker) => $call,
-            Speaker::Native($speaker) => $call,
+            Speaker::Kafka($connection) => $call,
+            Speaker::Native($connection) => $call,
         }
     };
 }
 
 impl Peer {
-    /// Connects and agrees on versions.
+    /// Connects, negotiates API versions and authenticates if configured.
     pub(crate) async fn connect(
         world: &World,
         address: &str,
@@ -90,17 +90,17 @@ impl Peer {
         each!(self, speaker => speaker.metadata(which).await)
     }
 
-    /// Asks for a producer id.
+    /// Requests a producer id for an idempotent producer (InitProducerId).
     pub(crate) async fn init_producer(&self) -> Result<Identity, ClientError> {
         each!(self, speaker => speaker.init_producer().await)
     }
 
-    /// Waits until one more request may be on its way.
+    /// Waits until the number of in-flight requests is below the limit.
     pub(crate) async fn admit(&self) -> Admission {
         each!(self, speaker => speaker.channel().admit().await)
     }
 
-    /// Queues a produce request: calls go out in their order.
+    /// Queues a produce request. Requests are sent in call order.
     pub(crate) fn submit_produce(
         &self,
         admission: Admission,
@@ -117,8 +117,9 @@ impl Peer {
         }
     }
 
-    /// What became of each part, in the order of the parts; `None` for one the answer left out. With [`Acks::None`]
-    /// there is no answer, and all of them are `None` once the request was handed to the network.
+    /// Waits for a produce response. Returns one result per entry of `parts`, or `None` for an
+    /// entry that the response omits. With [`Acks::None`], returns all `None` once the request is
+    /// written to the socket.
     pub(crate) async fn produced(
         &self,
         pending: PendingProduce,
@@ -131,12 +132,14 @@ impl Peer {
             (Speaker::Native(speaker), PendingProduce::Native(pending)) => {
                 speaker.produced(pending, parts).await
             }
-            // Another peer's request: there is no answer to it here.
+            // The request belongs to a connection of the other protocol, so no response can arrive
+            // here.
             (Speaker::Kafka(_) | Speaker::Native(_), _) => Ok(vec![None; parts.len()]),
         }
     }
 
-    /// Fetches; the answer is in the order of the parts, `None` for one that it left out.
+    /// Fetches records. Returns one result per entry of `parts`, or `None` for an entry that the
+    /// response omits.
     pub(crate) async fn fetch(
         &self,
         limits: FetchLimits,
@@ -145,8 +148,8 @@ impl Peer {
         each!(self, speaker => speaker.fetch(limits, parts).await)
     }
 
-    /// Finds offsets; the answer is in the order of the parts. With [`Isolation::Committed`] a partition ends where its
-    /// first open transaction begins.
+    /// Looks up offsets, returning one result per entry of `parts`. With [`Isolation::Committed`],
+    /// the latest offset is the last stable offset.
     pub(crate) async fn list_offsets(
         &self,
         isolation: Isolation,
@@ -165,7 +168,7 @@ impl Peer {
         each!(self, speaker => speaker.delete_topic(name).await)
     }
 
-    /// Gives a topic more partitions: `count` in all.
+    /// Increases a topic's partition count to `count`.
     pub(crate) async fn create_partitions(
         &self,
         name: &str,
@@ -174,7 +177,7 @@ impl Peer {
         each!(self, speaker => speaker.create_partitions(name, count).await)
     }
 
-    /// The settings of a topic or a group.
+    /// Returns the settings of a topic or a group.
     pub(crate) async fn describe_configs(
         &self,
         resource: Resource<'_>,
@@ -182,7 +185,7 @@ impl Peer {
         each!(self, speaker => speaker.describe_configs(resource).await)
     }
 
-    /// Changes single settings of a topic, a broker or a group.
+    /// Sets or resets individual settings of a topic, a broker or a group.
     pub(crate) async fn alter_configs(
         &self,
         resource: Resource<'_>,
@@ -191,22 +194,22 @@ impl Peer {
         each!(self, speaker => speaker.alter_configs(resource, changes).await)
     }
 
-    /// The broker that a group lives on.
+    /// Returns the broker id of a group's coordinator.
     pub(crate) async fn find_group(&self, group: &str) -> Result<i32, ClientError> {
         each!(self, speaker => transactions::find(speaker, group, KeyType::Group).await)
     }
 
-    /// The broker that coordinates the transactions of an id.
+    /// Returns the broker id of a transactional id's coordinator.
     pub(crate) async fn find_transaction(&self, id: &str) -> Result<i32, ClientError> {
         each!(self, speaker => transactions::find(speaker, id, KeyType::Transaction).await)
     }
 
-    /// The transactional ids that live there.
+    /// Lists the transactional ids that this broker coordinates.
     pub(crate) async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         self.kafka()?.list_transactions().await
     }
 
-    /// Where one of them stands.
+    /// Describes a transactional id that this broker coordinates.
     pub(crate) async fn describe_transaction(
         &self,
         id: &str,
@@ -214,12 +217,13 @@ impl Peer {
         self.kafka()?.describe_transaction(id).await
     }
 
-    /// By which rules transactions go here.
+    /// Returns the transaction version that this broker uses.
     pub(crate) fn rules(&self) -> Rules {
         each!(self, speaker => speaker.rules())
     }
 
-    /// Takes a transactional id with a timeout in milliseconds: whoever used it is fenced, and what it has open aborted.
+    /// Sends InitProducerId for (transactional id, timeout in milliseconds). This fences the
+    /// previous producer and aborts its open transaction.
     pub(crate) async fn take_transactional_id(
         &self,
         id: (&str, i32),
@@ -228,7 +232,7 @@ impl Peer {
         each!(self, speaker => transactions::take(speaker, id, known).await)
     }
 
-    /// Commits or aborts what is open; answers who writes the next transaction.
+    /// Commits or aborts the open transaction. Returns the producer id and epoch for the next one.
     pub(crate) async fn end_transaction(
         &self,
         who: (&Writer, Identity),
@@ -237,7 +241,7 @@ impl Peer {
         each!(self, speaker => transactions::end(speaker, who, committed).await)
     }
 
-    /// Says which partitions the transaction is about to write to.
+    /// Adds partitions to the transaction (AddPartitionsToTxn).
     pub(crate) async fn announce(
         &self,
         who: (&Writer, Identity),
@@ -246,7 +250,7 @@ impl Peer {
         each!(self, speaker => transactions::announce(speaker, who, places).await)
     }
 
-    /// Says that the transaction is about to commit offsets of a group.
+    /// Adds a group's offsets to the transaction (AddOffsetsToTxn).
     pub(crate) async fn announce_group(
         &self,
         who: (&Writer, Identity),
@@ -255,7 +259,7 @@ impl Peer {
         each!(self, speaker => transactions::announce_group(speaker, who, group).await)
     }
 
-    /// Says how far a group has read, if the transaction is committed.
+    /// Commits group offsets as part of the transaction (TxnOffsetCommit).
     pub(crate) async fn commit_in_transaction(
         &self,
         who: (&Writer, Identity),
@@ -264,7 +268,7 @@ impl Peer {
         each!(self, speaker => transactions::commit_offsets(speaker, who, offsets).await)
     }
 
-    /// What is open in partitions that this broker leads.
+    /// Lists the open transactions in partitions that this broker leads.
     pub(crate) async fn open_transactions(
         &self,
         topic: &str,
@@ -278,7 +282,7 @@ impl Peer {
         self.kafka()?.abort_hanging(open).await
     }
 
-    /// The groups that live there.
+    /// Lists the groups that this broker coordinates.
     pub(crate) async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         self.kafka()?.list_groups().await
     }
@@ -288,7 +292,8 @@ impl Peer {
         self.kafka()?.describe_group(group).await
     }
 
-    /// How far a group has read; in partitions that are named, an offset that an open transaction may change is an error.
+    /// Fetches a group's committed offsets. If `parts` is given, an offset with a pending
+    /// transactional commit is an error.
     pub(crate) async fn group_offsets(
         &self,
         group: &str,
@@ -297,7 +302,7 @@ impl Peer {
         self.kafka()?.group_offsets(group, parts).await
     }
 
-    /// Says how far a group has read.
+    /// Sets the committed offsets of a group without members.
     pub(crate) async fn set_group_offsets(
         &self,
         group: &str,
@@ -306,12 +311,12 @@ impl Peer {
         self.kafka()?.set_group_offsets(group, offsets).await
     }
 
-    /// How far a share group has come.
+    /// Fetches a share group's start offsets and lag.
     pub(crate) async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
         self.kafka()?.share_offsets(group).await
     }
 
-    /// Has a share group go on elsewhere.
+    /// Sets a share group's start offsets.
     pub(crate) async fn set_share_offsets(
         &self,
         group: &str,
@@ -320,12 +325,12 @@ impl Peer {
         self.kafka()?.set_share_offsets(group, offsets).await
     }
 
-    /// Says that a member of a share group lives, or goes.
+    /// Sends a ShareGroupHeartbeat to join, stay in or leave a share group.
     pub(crate) async fn share_heartbeat(&self, beat: &Beat<'_>) -> Result<Told, ClientError> {
         self.kafka()?.share_heartbeat(beat).await
     }
 
-    /// Takes records for a member of a share group; also says for how long they are its own.
+    /// Acquires records for a share group member. Also returns the acquisition lock duration.
     pub(crate) async fn share_fetch(
         &self,
         ask: &ShareAsk<'_>,
@@ -333,7 +338,7 @@ impl Peer {
         self.kafka()?.share_fetch(ask).await
     }
 
-    /// Says what became of records, or ends the session.
+    /// Acknowledges records or, without an acknowledgement, closes the share session.
     pub(crate) async fn share_acknowledge(
         &self,
         who: &ShareWho<'_>,
@@ -342,12 +347,12 @@ impl Peer {
         self.kafka()?.share_acknowledge(who, said).await
     }
 
-    /// Says that a member of a group lives, or goes.
+    /// Sends a ConsumerGroupHeartbeat to join, stay in or leave a consumer group.
     pub(crate) async fn heartbeat(&self, beat: &Beat<'_>) -> Result<Told, ClientError> {
         self.kafka()?.heartbeat(beat).await
     }
 
-    /// Says how far a group has read, in the name of a member: group, member and epoch.
+    /// Commits offsets as the member given by (group id, member id, member epoch).
     pub(crate) async fn commit(
         &self,
         member: (&str, &str, i32),
@@ -356,12 +361,12 @@ impl Peer {
         self.kafka()?.commit(member, offsets).await
     }
 
-    /// Forgets a group.
+    /// Deletes a group.
     pub(crate) async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         self.kafka()?.delete_group(group).await
     }
 
-    /// The quorum behind the metadata.
+    /// Adds a coordinator to the metadata quorum.
     pub(crate) async fn add_coordinator(
         &self,
         id: i32,
@@ -378,27 +383,27 @@ impl Peer {
         self.kafka()?.describe_quorum().await
     }
 
-    /// The level of the cluster's formats.
+    /// Returns the cluster's format level.
     pub(crate) async fn formats(&self) -> Result<Option<Formats>, ClientError> {
         self.kafka()?.formats().await
     }
 
-    /// Raises it, or says why that cannot be.
+    /// Raises the format level or, with `dry_run`, only validates the change.
     pub(crate) async fn raise_formats(&self, level: i16, dry_run: bool) -> Result<(), ClientError> {
         self.kafka()?.raise_formats(level, dry_run).await
     }
 
-    /// The size of every partition that this broker holds.
+    /// Returns the size in bytes of every replica on this broker.
     pub(crate) async fn log_bytes(&self) -> Result<Vec<(Place, u64)>, ClientError> {
         self.kafka()?.log_bytes().await
     }
 
-    /// Partitions that are moving.
+    /// Lists the reassignments in progress.
     pub(crate) async fn moving(&self) -> Result<Vec<Moving>, ClientError> {
         self.kafka()?.moving().await
     }
 
-    /// Gives partitions to other brokers.
+    /// Starts or cancels partition reassignments.
     pub(crate) async fn reassign(
         &self,
         moves: &[(Place, Option<Vec<i32>>)],
@@ -406,14 +411,14 @@ impl Peer {
         self.kafka()?.reassign(moves).await
     }
 
-    /// Who may log in, and how.
+    /// Lists the users and their SCRAM mechanisms.
     pub(crate) async fn list_users(
         &self,
     ) -> Result<BTreeMap<String, Vec<&'static str>>, ClientError> {
         self.kafka()?.list_users().await
     }
 
-    /// Gives a user new credentials.
+    /// Creates or replaces a user's SCRAM credentials.
     pub(crate) async fn set_credentials(
         &self,
         user: &str,
@@ -422,42 +427,45 @@ impl Peer {
         self.kafka()?.set_credentials(user, new).await
     }
 
-    /// Takes a user's credentials away.
+    /// Deletes a user's SCRAM credentials.
     pub(crate) async fn remove_user(&self, user: &str) -> Result<(), ClientError> {
         self.kafka()?.remove_user(user).await
     }
 
-    /// Holds elections.
+    /// Runs an unclean election for `partitions` or, if `None`, a preferred election for all
+    /// partitions.
     pub(crate) async fn elect(&self, places: Option<&[Place]>) -> Result<usize, ClientError> {
         self.kafka()?.elect(places).await
     }
 
-    /// Rules that say who may do what.
+    /// Lists the ACLs that match `filter`.
     pub(crate) async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         self.kafka()?.list_acls(filter).await
     }
 
-    /// Adds some.
+    /// Creates ACLs.
     pub(crate) async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
         self.kafka()?.create_acls(acls).await
     }
 
-    /// Removes some.
+    /// Deletes the ACLs that match any of `filters`.
     pub(crate) async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, ClientError> {
         self.kafka()?.delete_acls(filters).await
     }
 
-    /// Groups, replicas and rights are spoken of in Kafka's protocol only.
+    /// Returns the Kafka connection. Groups, reassignments and ACLs are not available over the
+    /// native protocol.
     fn kafka(&self) -> Result<&kafka::Speaker, ClientError> {
         match &self.speaker {
             Speaker::Kafka(speaker) => Ok(speaker),
             Speaker::Native(_) => Err(ClientError::Config(
-                "this is managed in Kafka's protocol: use --protocol kafka and its port".to_owned(),
+                "this operation requires the Kafka protocol: use --protocol kafka and the Kafka port".to_owned(),
             )),
         }
     }
 
-    /// Raises a partition's log start to `offset` (-1: its end); answers where it then begins.
+    /// Advances a partition's log start offset to `offset` (-1 for the end) and returns the new
+    /// value.
     pub(crate) async fn delete_records(
         &self,
         part: &OffsetPart,

@@ -1,4 +1,5 @@
-//! Batches on their way out: one that takes records, and one that is closed and only waits to be delivered.
+//! The producer's record batches: open ones that accept records, and closed ones that are ready to
+//! send.
 
 use bytes::{Bytes, BytesMut};
 use protocol::batch::builder::BatchBuilder;
@@ -18,20 +19,20 @@ const PRODUCER_EPOCH_AT: usize = 51;
 const BASE_SEQUENCE_AT: usize = 53;
 const _: () = assert!(BASE_SEQUENCE_AT + size_of::<i32>() + size_of::<i32>() == HEADER_BYTES);
 
-/// How batches are built.
+/// Size limits and compression settings for batches.
 #[derive(Debug, Clone)]
 pub(crate) struct DraftLimits {
-    /// A batch takes no record that would make it larger than this, before compression, unless it is empty.
+    /// Maximum batch size before compression. An empty batch accepts one larger record.
     pub(crate) batch_bytes: usize,
-    /// A record, with its batch's header, may not be larger.
+    /// Maximum size of one record, including the batch header.
     pub(crate) record_bytes_max: usize,
     pub(crate) compression: Compression,
     pub(crate) level: Option<i32>,
-    /// Whether batches are parts of transactions.
+    /// Whether batches are transactional.
     pub(crate) transactional: bool,
 }
 
-/// A batch that takes records.
+/// A batch that records are being appended to.
 #[derive(Debug)]
 pub(crate) struct Draft {
     builder: BatchBuilder,
@@ -49,7 +50,7 @@ impl Draft {
         Self { builder }
     }
 
-    /// What a record needs at most, with a batch's header.
+    /// Returns an upper bound on a record's encoded size, including a batch header.
     pub(crate) fn record_bytes_max(record: &Record<'_>) -> usize {
         HEADER_BYTES + BatchBuilder::record_bytes_max(record.key, record.value, record.headers)
     }
@@ -64,7 +65,7 @@ impl Draft {
 
     pub(crate) fn push(&mut self, record: &Record<'_>, timestamp_ms: i64) {
         let appended = self.builder.append(record.key, record.value, record.headers, timestamp_ms);
-        appended.expect("record and batch are bounded far below what the format can say");
+        appended.expect("size limits are far below the batch format's maximum");
     }
 
     pub(crate) fn close(self) -> Built {
@@ -78,7 +79,7 @@ impl Draft {
     }
 }
 
-/// A closed batch: the bytes that go over the wire.
+/// A closed batch, encoded as it is sent on the wire.
 #[derive(Debug)]
 pub(crate) struct Built {
     bytes: Bytes,
@@ -94,15 +95,15 @@ impl Built {
         self.count
     }
 
-    /// The batch, shared and not copied.
+    /// Returns the encoded batch without copying it.
     pub(crate) fn bytes(&self) -> Bytes {
         self.bytes.clone()
     }
 
-    /// Numbers the batch: `base_sequence` is its first record's number under `identity`.
+    /// Writes the producer id, epoch and base sequence into the header and updates the checksum.
     pub(crate) fn stamp(&mut self, identity: Identity, base_sequence: i32) {
         let shared = std::mem::take(&mut self.bytes);
-        // Copied only when an earlier sending still holds the bytes.
+        // The bytes are copied only if an earlier send still references them.
         let mut bytes =
             shared.try_into_mut().unwrap_or_else(|shared| BytesMut::from(shared.as_ref()));
         bytes[PRODUCER_ID_AT..PRODUCER_EPOCH_AT].copy_from_slice(&identity.id.get().to_be_bytes());
@@ -114,18 +115,18 @@ impl Built {
         self.bytes = bytes.freeze();
     }
 
-    /// Cuts the batch in two with the same records in the same order; the halves carry no numbers.
+    /// Splits the batch into two halves that keep the record order and have no sequence numbers.
     ///
-    /// For a topic whose `max.message.bytes` is smaller than this producer's batches.
+    /// Used when a topic's `max.message.bytes` is smaller than the producer's batches.
     pub(crate) fn split(&self, limits: &DraftLimits) -> [Self; 2] {
         let header = BatchHeader::peek(&self.bytes).expect("a built batch has its header");
-        let codec = Compression::from_id(header.attributes().0 & 0x07).expect("we set it");
+        let codec = Compression::from_id(header.attributes().0 & 0x07).expect("the producer wrote a valid codec id");
         let plain = decompress(codec, &self.bytes[HEADER_BYTES..], usize::MAX)
-            .expect("what we compressed decompresses");
+            .expect("the producer compressed this batch itself");
         let mut halves = [Draft::new(limits), Draft::new(limits)];
         let mut headers: Vec<Header<'_>> = Vec::new();
         for (place, record) in Records::new(header, &plain).enumerate() {
-            let record = record.expect("what we built can be read");
+            let record = record.expect("the producer encoded this batch itself");
             headers.clear();
             headers.extend(record.headers);
             let copied = Record {

@@ -1,54 +1,55 @@
-//! What can go wrong between a program and its cluster, in words that say what to do about it.
+//! The client's error types.
 
 use protocol::error_code::ErrorCode;
 
-/// A connection could not be made, or ended.
+/// A connection to a broker failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChannelError {
-    /// Nobody answers at this address.
+    /// Name resolution, the TCP connection or the TLS handshake failed.
     #[error("cannot connect to {address}: {reason}")]
     Connect {
-        /// Host and port.
+        /// The broker's `host:port`.
         address: String,
-        /// What the system said.
+        /// The underlying error.
         reason: String,
     },
-    /// The broker does not let us in.
-    #[error("{address} refuses the login: {reason}")]
+    /// SASL authentication failed.
+    #[error("authentication to {address} failed: {reason}")]
     Login {
-        /// Host and port.
+        /// The broker's `host:port`.
         address: String,
-        /// What it says, or what is wrong with its answer.
+        /// The broker's error message, or the problem with its response.
         reason: String,
     },
-    /// The connection ended before the answer came; whether the request was carried out is unknown.
-    #[error("the connection to {address} ended before the answer came: {reason}")]
+    /// The connection closed before the response arrived. The request may or may not have been
+    /// executed.
+    #[error("the connection to {address} closed before the response arrived: {reason}")]
     Lost {
-        /// Host and port.
+        /// The broker's `host:port`.
         address: String,
-        /// Why it ended.
+        /// Why the connection closed.
         reason: String,
     },
-    /// No answer within the request timeout; the connection was closed.
-    #[error("{address} did not answer within {timeout_ms} ms")]
+    /// No response arrived within the request timeout, so the connection was closed.
+    #[error("{address} did not respond within {timeout_ms} ms")]
     TimedOut {
-        /// Host and port.
+        /// The broker's `host:port`.
         address: String,
-        /// The limit that passed.
+        /// The timeout that elapsed, in milliseconds.
         timeout_ms: u64,
     },
-    /// The peer sent something that is not in the protocol; the connection was closed.
-    #[error("{address} sent something that is not in the protocol: {what}")]
+    /// The peer violated the protocol, so the connection was closed.
+    #[error("{address} sent an invalid response: {what}")]
     Malformed {
-        /// Host and port.
+        /// The broker's `host:port`.
         address: String,
-        /// What was wrong with it.
+        /// A description of the violation.
         what: String,
     },
-    /// The peer does not serve this API at any version that this client speaks.
-    #[error("{address} does not offer {api} in a version this client speaks")]
+    /// The peer supports no version of this API that the client can use.
+    #[error("{address} does not support {api} in any version that this client can use")]
     Unsupported {
-        /// Host and port.
+        /// The broker's `host:port`.
         address: String,
         /// Kafka's name of the API.
         api: &'static str,
@@ -58,18 +59,18 @@ pub enum ChannelError {
 /// An operation on the cluster failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// No broker could be reached, or the one asked went away.
+    /// No broker was reachable, or the connection failed during the request.
     #[error(transparent)]
     Channel(#[from] ChannelError),
-    /// The broker refused.
+    /// The broker returned an error code.
     #[error("{}", refusal(*code, message.as_deref()))]
     Refused {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The broker's explanation.
+        /// The broker's error message, if any.
         message: Option<String>,
     },
-    /// The cluster has no such topic.
+    /// The named topic does not exist.
     #[error("topic {0:?} does not exist")]
     NoSuchTopic(String),
     /// The topic has no such partition.
@@ -77,7 +78,7 @@ pub enum ClientError {
     NoSuchPartition {
         /// The topic's name.
         topic: String,
-        /// The number asked for.
+        /// The requested partition index.
         partition: i32,
     },
     /// A partition has no leader at the moment.
@@ -85,10 +86,10 @@ pub enum ClientError {
     NoLeader {
         /// The topic's name.
         topic: String,
-        /// The partition.
+        /// The partition index.
         partition: i32,
     },
-    /// A setting of this client cannot be.
+    /// The client's configuration is invalid or does not support this operation.
     #[error("{0}")]
     Config(String),
     /// The client was closed.
@@ -99,67 +100,69 @@ pub enum ClientError {
 /// Why a record was not delivered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// The broker refused it; it is not in the log.
+    /// The broker rejected the record; it is not in the log.
     #[error("{}", refusal(*code, message.as_deref()))]
     Refused {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The broker's explanation.
+        /// The broker's error message, if any.
         message: Option<String>,
     },
-    /// It was not delivered within the delivery timeout; it is not in the log.
+    /// The delivery timeout elapsed; the record is not in the log.
     #[error("not delivered in time{}", last_refusal(*last, message.as_deref()))]
     Expired {
-        /// The last refusal, if there was one.
+        /// The last error code that a broker returned, if any.
         last: Option<ErrorCode>,
-        /// The broker's explanation of it.
+        /// The broker's message for that error, if any.
         message: Option<String>,
     },
-    /// It was sent, and no answer came: it may or may not be in the log. It will not be sent again.
-    #[error("sent, but no answer came in time: the record may or may not be in the log")]
+    /// The record was sent but never acknowledged, so it may or may not be in the log. It is not
+    /// retried.
+    #[error("sent, but not acknowledged in time: the record may or may not be in the log")]
     Uncertain,
-    /// The record alone exceeds the largest batch this producer builds.
+    /// The record exceeds [`crate::ProducerConfig::record_bytes_max`].
     #[error("the record needs {bytes} bytes; at most {bytes_max} are allowed")]
     TooLarge {
-        /// What it needs, with its batch's header.
+        /// The record's size in bytes, including a batch header.
         bytes: usize,
-        /// The producer's limit.
+        /// The configured limit in bytes.
         bytes_max: usize,
     },
-    /// The producer's memory is full of records not yet delivered (only from `try_send`).
+    /// The producer's buffer is full: immediately from `try_send`, or after `max_block` from
+    /// `send`.
     #[error("the producer's memory is full; try again when records have been delivered")]
     Full,
     /// The producer was closed.
     #[error("the producer is closed")]
     Closed,
-    /// Its transaction was aborted before it was sent.
+    /// The record's transaction was aborted before the record was written.
     #[error("not sent: its transaction was aborted")]
     Aborted,
-    /// There is no transaction that it could be part of.
+    /// The producer is transactional, but no transaction is accepting records.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
-    /// The topic or partition could not be found, or no broker could be asked.
+    /// The topic or partition was not found, or a cluster request failed.
     #[error(transparent)]
     Cluster(#[from] ClientError),
 }
 
-/// A transaction did not go on as it was told to.
+/// A transactional operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// Another producer has taken the transactional id, or the cluster gave this one up: it may write no more.
-    #[error("another producer uses the same transactional id now: this one may write no more")]
+    /// The producer was fenced by another producer with the same transactional id, or by the
+    /// coordinator. It can no longer write.
+    #[error("another producer uses the same transactional id now: this producer is fenced")]
     Fenced,
-    /// Part of the transaction failed, for this reason: it can only be aborted.
+    /// Part of the transaction failed with this error, so the transaction must be aborted.
     #[error("the transaction can only be aborted: {0}")]
     Failed(Box<SendError>),
-    /// The coordinator was asked to end the transaction, and it is not known whether it has. Asking for the same again
-    /// tells.
+    /// EndTxn was sent but its outcome is unknown. Repeat the same call to find out.
     #[error("it is not known whether the transaction has ended: {0}")]
     Uncertain(ClientError),
-    /// This cannot be asked for now.
+    /// The call is not allowed in the producer's current transaction state.
     #[error("{0}")]
     Misplaced(&'static str),
-    /// The cluster could not be asked, or refused.
+    /// A request to the cluster failed or was rejected.
     #[error(transparent)]
     Cluster(ClientError),
 }
@@ -176,35 +179,35 @@ impl From<ClientError> for TransactionError {
     }
 }
 
-/// Reading failed.
+/// Consuming failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConsumeError {
-    /// The wanted offset is not in the partition (any more), and the consumer was told not to choose another.
+    /// The fetch offset is out of range, and the reset policy is [`crate::OutOfRange::Fail`].
     #[error("offset {offset} of partition {partition} of topic {topic:?} is out of range")]
     OutOfRange {
         /// The topic's name.
         topic: String,
-        /// The partition.
+        /// The partition index.
         partition: i32,
-        /// The offset asked for.
+        /// The requested offset.
         offset: i64,
     },
-    /// A batch arrived damaged.
+    /// A fetched batch is corrupt.
     #[error("partition {partition} of topic {topic:?}: damaged batch at offset {offset}: {what}")]
     Damaged {
         /// The topic's name.
         topic: String,
-        /// The partition.
+        /// The partition index.
         partition: i32,
-        /// Where the consumer stood.
+        /// The fetch offset of the response that contained the batch.
         offset: i64,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: String,
     },
-    /// Nothing is assigned to the consumer.
+    /// No partition is assigned, or the given partition is not.
     #[error("no partition is assigned: call assign first")]
     Unassigned,
-    /// The cluster could not be asked, or refused.
+    /// A request to the cluster failed or was rejected.
     #[error(transparent)]
     Cluster(#[from] ClientError),
 }
@@ -218,6 +221,6 @@ fn refusal(code: ErrorCode, message: Option<&str>) -> String {
 
 fn last_refusal(last: Option<ErrorCode>, message: Option<&str>) -> String {
     last.map_or_else(String::new, |code| {
-        format!("; the last answer was: {}", refusal(code, message))
+        format!("; last error: {}", refusal(code, message))
     })
 }

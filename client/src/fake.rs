@@ -1,5 +1,5 @@
-//! A broker in memory for tests, on any world: it speaks Kafka's protocol, keeps Kafka's rules for idempotent
-//! producers, and misbehaves when it is told to.
+//! An in-memory broker for tests. It serves the Kafka protocol, enforces the idempotent producer
+//! rules and injects faults on demand.
 
 mod serve;
 mod transactions;
@@ -18,28 +18,28 @@ use runtime::{ListenOptions, TaskClass, World};
 
 use crate::config::ClusterConfig;
 
-/// What to do with a request instead of, or besides, serving it.
+/// A fault to inject into one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Serve it.
+    /// Serve the request normally.
     None,
-    /// Refuse it; nothing is written.
+    /// Return this error without executing the request.
     Refuse(ErrorCode),
-    /// Serve it, and answer with this error all the same.
+    /// Execute the request, but return this error.
     ServeAndRefuse(ErrorCode),
-    /// Serve it and close the connection without an answer.
+    /// Execute the request, then close the connection without responding.
     ServeAndClose,
     /// Close the connection.
     Close,
-    /// Never answer, nor anything behind it.
+    /// Never respond to this or any later request on the connection.
     Silence,
-    /// Answer later.
+    /// Serve the request after this delay.
     Delay(Duration),
-    /// Answer with bytes that are no answer.
+    /// Respond with invalid bytes.
     Garbage,
 }
 
-/// A batch as it was written.
+/// A stored batch and its offset range.
 #[derive(Debug, Clone)]
 pub(crate) struct Written {
     pub(crate) base: i64,
@@ -53,13 +53,13 @@ pub(crate) struct FakePartition {
     pub(crate) batches: RefCell<Vec<Written>>,
     pub(crate) log_start: Cell<i64>,
     producers: RefCell<BTreeMap<i64, ProducerState>>,
-    /// Open transactions: whose, and where each begins.
+    /// The first offset of each open transaction, by producer id.
     open: RefCell<BTreeMap<i64, i64>>,
-    /// Aborted ones, the same way.
+    /// Aborted transactions, as (producer id, first offset).
     aborted: RefCell<Vec<(i64, i64)>>,
 }
 
-/// What a broker remembers of one producer.
+/// A partition's deduplication state for one producer.
 #[derive(Debug, Default)]
 struct ProducerState {
     epoch: i16,
@@ -82,7 +82,7 @@ pub(crate) struct State {
     plan: RefCell<Plan>,
     pub(crate) appended: Notify,
     next_producer: Cell<i64>,
-    /// The largest batch that is taken.
+    /// Maximum accepted batch size in bytes.
     pub(crate) batch_bytes_max: Cell<usize>,
     pub(crate) transactions: transactions::Coordinator,
     /// Requests seen, by API.
@@ -107,12 +107,12 @@ impl Fake {
         }))
     }
 
-    /// Decides what happens to each request from now on.
+    /// Sets the function that chooses the fault for each request from now on.
     pub(crate) fn plan(&self, plan: impl FnMut(protocol::kafka::Api) -> Fault + 'static) {
         *self.0.plan.borrow_mut() = Box::new(plan);
     }
 
-    /// What happens to produce requests, one after the other; afterwards all is well.
+    /// Applies `faults` to successive produce requests, then serves normally.
     pub(crate) fn plan_produces(&self, faults: Vec<Fault>) {
         let mut faults = faults.into_iter();
         self.plan(move |api| match api {
@@ -121,7 +121,7 @@ impl Fake {
         });
     }
 
-    /// Starts one more broker; the first is number 0.
+    /// Starts another broker. Broker ids start at 0.
     pub(crate) async fn start(&self, world: &World) -> SocketAddr {
         let any = "127.0.0.1:0".parse().expect("an address");
         let listener = world.listen(any, ListenOptions::default()).await.expect("it is free");
@@ -140,7 +140,7 @@ impl Fake {
         address
     }
 
-    /// How a client reaches it, with timeouts that suit a test.
+    /// Returns a client configuration for this cluster, with a short request timeout.
     pub(crate) fn config(&self) -> ClusterConfig {
         ClusterConfig {
             bootstrap: self.0.brokers.borrow().iter().map(ToString::to_string).collect(),
@@ -158,7 +158,8 @@ impl Fake {
         self.0.topics.borrow_mut().insert(name.to_owned(), topic);
     }
 
-    /// Every record's value in a partition, in offset order; and that the offsets have no gap.
+    /// Returns the values of a partition's records in offset order, asserting that the offsets are
+    /// contiguous.
     pub(crate) fn values(&self, topic: &str, partition: usize) -> Vec<String> {
         let topics = self.0.topics.borrow();
         let mut values = Vec::new();
@@ -183,9 +184,9 @@ impl Fake {
 
 fn unpacked(checked: &CheckedBatch<'_>, map: impl Fn(String) -> String) -> Vec<String> {
     use protocol::batch::compress::decompress;
-    let plain = decompress(checked.compression(), checked.record_bytes(), 64 << 20).expect("ours");
+    let plain = decompress(checked.compression(), checked.record_bytes(), 64 << 20).expect("the batch was validated on append");
     Records::new(checked.header(), &plain)
-        .map(|record| record.expect("ours"))
+        .map(|record| record.expect("the batch was validated on append"))
         .map(|record| map(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned()))
         .collect()
 }
@@ -195,7 +196,7 @@ impl FakePartition {
         self.batches.borrow().last().map_or(self.log_start.get(), |last| last.next)
     }
 
-    /// Appends a batch by Kafka's rules; answers its base offset.
+    /// Appends a batch with Kafka's sequence and epoch checks, and returns its base offset.
     fn append(&self, bytes: &[u8], batch_bytes_max: usize) -> Result<i64, ErrorCode> {
         let checked = RawBatch(bytes).check_produced().map_err(BatchError::code)?;
         if bytes.len() > batch_bytes_max {
@@ -215,7 +216,7 @@ impl FakePartition {
                 let state = ProducerState { epoch, ..ProducerState::default() };
                 producers.insert(stamp.id.get(), state);
             }
-            let state = producers.get_mut(&stamp.id.get()).expect("it was just seen to");
+            let state = producers.get_mut(&stamp.id.get()).expect("inserted above");
             if epoch < state.epoch {
                 return Err(ErrorCode::InvalidProducerEpoch);
             }

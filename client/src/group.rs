@@ -1,5 +1,5 @@
-//! Reads topics as a member of a consumer group. The broker shares the partitions out (KIP-848), also among members that
-//! speak the classic protocol.
+//! A consumer group member that uses broker-side assignment (KIP-848). The group may also contain
+//! members that use the classic protocol.
 
 pub(crate) mod member;
 
@@ -23,17 +23,18 @@ use crate::error::{ChannelError, ClientError, ConsumeError};
 use crate::transaction::Membership;
 use crate::{OutOfRange, Seek};
 
-/// How long a change of the group may go unnoticed while records are waited for.
+/// How often `poll` checks for assignment changes while it waits for records.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How a member of a group works.
+/// Settings of a [`GroupConsumer`].
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
-    /// Where to begin in a partition of which the group has read nothing yet.
+    /// Where to start in a partition without a committed offset. Default: [`Seek::Earliest`].
     pub start: Seek,
-    /// How long the program may be busy with what it read before its partitions are given to others.
+    /// How long the application may take to release revoked partitions before the member is fenced,
+    /// like `max.poll.interval.ms`. Default: 5 minutes.
     pub rebalance_timeout: Duration,
-    /// How it reads. `out_of_range` follows `start`.
+    /// The fetch settings. `out_of_range` is ignored and derived from `start`.
     pub consumer: ConsumerConfig,
 }
 
@@ -47,11 +48,12 @@ impl Default for GroupConfig {
     }
 }
 
-/// A member of a consumer group.
+/// A member of a consumer group (KIP-848).
 ///
-/// It tells the group that it lives, whatever the program does meanwhile, and commits what the program says that it has
-/// dealt with: with each heartbeat, before a partition goes to another member, and at the end. So every record is dealt
-/// with at least once. Dropping it instead of calling [`GroupConsumer::leave`] has the group wait for its session to end.
+/// A background task sends heartbeats. Offsets that the application marks as processed are
+/// committed with each heartbeat, before a partition is revoked, and on leaving, which gives
+/// at-least-once processing. If the consumer is dropped without [`GroupConsumer::leave`], its
+/// partitions are reassigned only after its session times out.
 ///
 /// ```no_run
 /// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
@@ -64,7 +66,7 @@ impl Default for GroupConfig {
 ///     for record in fetched.records() {
 ///         println!("{} {:?}", record.offset, record.value);
 ///     }
-///     consumer.dealt_with(&fetched);
+///     consumer.mark_processed(&fetched);
 /// }
 /// consumer.leave().await?;
 /// # Ok(()) }
@@ -81,11 +83,11 @@ struct Shared {
     topics: Vec<String>,
     rebalance_timeout_ms: i32,
     member: RefCell<Member>,
-    /// The names of topics by their ids.
+    /// Topic names by topic id.
     names: RefCell<BTreeMap<TopicId, String>>,
-    /// The group is to be told something before its time.
+    /// Triggers an immediate heartbeat.
     wake: Notify,
-    /// The group has answered.
+    /// Signalled after each heartbeat.
     news: Notify,
     failure: RefCell<Option<ClientError>>,
     is_closed: Cell<bool>,
@@ -99,11 +101,13 @@ impl Drop for GroupConsumer {
 }
 
 impl GroupConsumer {
-    /// Becomes a member of `group` that reads `topics`.
+    /// Joins `group`, subscribed to `topics` (ConsumerGroupHeartbeat), and starts the heartbeat
+    /// task.
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`]; [`ClientError::Refused`] if the group takes no further members, or its members cannot
-    /// go together with this one; [`ClientError::Config`] in the native protocol, which knows no groups.
+    /// [`ClientError::NoSuchTopic`] if a topic does not exist; [`ClientError::Rejected`] if the
+    /// group is full or incompatible with this member; [`ClientError::Config`] over the native
+    /// protocol, which has no group APIs.
     pub async fn join(
         cluster: &Cluster,
         group: &str,
@@ -137,12 +141,15 @@ impl GroupConsumer {
         Ok(Self { shared, consumer, start: config.start })
     }
 
-    /// The next records of one of the partitions that this member has, waiting at most `timeout`; `None` if none came.
+    /// Returns the next records of one assigned partition, or `None` if none arrive within
+    /// `timeout`.
     ///
-    /// Here partitions come and go. So call it only when you have dealt with what it gave before, or will never do so.
+    /// Assignment changes take effect inside this call, so finish processing the previous records
+    /// before calling it again.
     ///
     /// # Errors
-    /// As [`Consumer::poll`], and what the group's broker refuses for good.
+    /// As [`Consumer::poll`], and [`ConsumeError::Cluster`] if the group coordinator returns a
+    /// non-retriable error.
     pub async fn poll(&self, timeout: Duration) -> Result<Option<Fetched>, ConsumeError> {
         let world = self.shared.cluster.world();
         let deadline = world.now() + timeout;
@@ -155,7 +162,7 @@ impl GroupConsumer {
             let left = deadline.since(world.now()).min(LOOK_EVERY);
             let is_idle = self.shared.member.borrow().holds().is_empty();
             let fetched = if is_idle {
-                // An elapsed time is as good as news.
+                // A timeout and a wake-up are handled the same way.
                 let _elapsed = world.timeout(left, news).await.is_err();
                 None
             } else {
@@ -167,7 +174,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Says that the program has dealt with these records: they are committed soon.
+    /// Marks the partition of `fetched` as processed up to its current position, so that the next
+    /// commit includes it. Call this before the next `poll`.
     pub fn dealt_with(&self, fetched: &Fetched) {
         let (topic, partition) = (fetched.topic(), fetched.partition());
         if let Some(next) = self.consumer.position(topic, partition) {
@@ -175,16 +183,17 @@ impl GroupConsumer {
         }
     }
 
-    /// Says that the program has dealt with the records of a partition below `offset`.
+    /// Marks a partition's records below `offset` as processed, so that the next commit includes
+    /// them.
     pub fn dealt_with_until(&self, topic: &str, partition: i32, offset: i64) {
         self.shared.member.borrow_mut().dealt_with(topic, partition, offset);
     }
 
-    /// Goes on elsewhere in a partition that this member has, for example at the first record that it read for a transaction
-    /// which was aborted.
+    /// Moves an assigned partition to a new position, for example back to the first record of an
+    /// aborted transaction.
     ///
     /// # Errors
-    /// [`ConsumeError::Unassigned`] if it does not have the partition any more.
+    /// [`ConsumeError::Unassigned`] if the partition is not assigned to this member.
     pub fn seek(&self, topic: &str, partition: i32, seek: Seek) -> Result<(), ConsumeError> {
         let names = self.shared.names.borrow();
         let member = self.shared.member.borrow();
@@ -197,15 +206,15 @@ impl GroupConsumer {
         self.consumer.seek(topic, partition, seek)
     }
 
-    /// The partitions that this member reads, by topic and number, and the offset of the next record of each; `None`
-    /// while that is being looked up.
+    /// Returns (topic, partition index, next offset) for each assigned partition. The offset is
+    /// `None` while it is being looked up.
     pub fn positions(&self) -> Vec<(String, i32, Option<i64>)> {
         let (member, names) = (self.shared.member.borrow(), self.shared.names.borrow());
         let held = member.holds().iter().filter_map(|(id, part)| Some((names.get(id)?, *part)));
         held.map(|(name, part)| (name.clone(), part, self.consumer.position(name, part))).collect()
     }
 
-    /// Who this member is, for a transaction that commits how far it has read: see [`crate::Producer::send_offsets`].
+    /// Returns the group id, member id and epoch to pass to [`crate::Producer::send_offsets`].
     pub fn membership(&self) -> Membership {
         let member = self.shared.member.borrow();
         Membership {
@@ -215,18 +224,21 @@ impl GroupConsumer {
         }
     }
 
-    /// Commits what was dealt with; it is on disk when this returns.
+    /// Commits the processed offsets (OffsetCommit). They are durable when this returns.
     ///
     /// # Errors
-    /// The group's broker refuses, or does not answer for a while.
+    /// Fails if the group coordinator rejects the commit or stays unavailable for
+    /// `metadata_timeout`.
     pub async fn commit(&self) -> Result<(), ClientError> {
         self.shared.commit_patiently().await
     }
 
-    /// Commits what was dealt with, and leaves: others get the partitions at once.
+    /// Commits the processed offsets and leaves the group, so that the partitions are reassigned
+    /// immediately.
     ///
     /// # Errors
-    /// What could not be committed is read again by others.
+    /// Fails if the commit or the leave request fails. Other members consume uncommitted records
+    /// again.
     pub async fn leave(self) -> Result<(), ClientError> {
         let committed = self.commit().await;
         self.shared.is_closed.set(true);
@@ -234,17 +246,17 @@ impl GroupConsumer {
         committed.and(has_left(left))
     }
 
-    /// Takes what the group gives this member, and gives up what it takes away.
+    /// Applies the latest assignment: releases lost and revoked partitions and starts new ones.
     async fn follow(&self) -> Result<(), ClientError> {
         let shared = &self.shared;
         let change = shared.member.borrow().change();
         if !change.lost.is_empty() {
-            tracing::warn!(group = shared.group, "the group went on without this member");
+            tracing::warn!(group = shared.group, "this member was fenced and lost its partitions");
             self.give_up(&change.lost);
         }
         if !change.revoked.is_empty() {
             if let Err(error) = shared.commit_patiently().await {
-                tracing::warn!(%error, "what was read is not committed: others read it again");
+                tracing::warn!(%error, "commit before revocation failed; other members will consume the records again");
             }
             self.give_up(&change.revoked);
         }
@@ -267,11 +279,11 @@ impl GroupConsumer {
         self.shared.member.borrow_mut().gave_up(parts, &names);
     }
 
-    /// Goes on reading partitions where the group stands in them.
+    /// Starts consuming `parts` at their committed offsets.
     async fn take(&self, parts: &Held) -> Result<(), ClientError> {
         let shared = &self.shared;
         if parts.iter().any(|(topic, _)| !shared.names.borrow().contains_key(topic)) {
-            // A topic that was made anew.
+            // An unknown topic id means that the topic was recreated.
             shared.topics.iter().for_each(|topic| shared.cluster.doubt_topic(topic));
             shared.find_names().await?;
         }
@@ -283,7 +295,8 @@ impl GroupConsumer {
         };
         let admin = Admin::new(&shared.cluster);
         let offsets = match admin.offsets_of(&shared.group, Some(&places)).await {
-            // A transaction that its producer has left open ends by its timeout; the next call asks again.
+            // An abandoned transaction holds the offsets until it times out; the next `poll`
+            // retries.
             Err(ClientError::Refused { code: ErrorCode::UnstableOffsetCommit, .. }) => {
                 return Ok(());
             }
@@ -296,7 +309,7 @@ impl GroupConsumer {
             let seek = offsets.iter().find(is_it).map_or(self.start, |it| Seek::Offset(it.offset));
             match self.consumer.assign(&name, *partition, seek).await {
                 Ok(()) => drop(taken.insert((*topic, *partition))),
-                // The group knows of a new partition before this client does.
+                // The assignment has a new partition that the cached metadata lacks.
                 Err(ConsumeError::Cluster(ClientError::NoSuchPartition { .. })) => {
                     shared.cluster.doubt_topic(&name);
                 }
@@ -318,12 +331,12 @@ impl Shared {
         Ok(())
     }
 
-    /// Says that this member lives, time and again, and commits on the way.
+    /// Sends periodic heartbeats and commits processed offsets after each one.
     async fn keep_in_touch(self: Rc<Self>) {
         let (world, pause) = (self.cluster.world(), self.cluster.config().retry_pause);
         let mut interval = pause;
         while !self.is_closed.get() {
-            // An elapsed time is as good as a wake-up.
+            // A timeout and a wake-up are handled the same way.
             let _elapsed = world.timeout(interval, self.wake.notified()).await.is_err();
             if self.is_closed.get() {
                 break;
@@ -332,8 +345,8 @@ impl Shared {
             if beat.is_ok()
                 && let Err(error) = self.commit().await
             {
-                // The next heartbeat tries again.
-                tracing::debug!(%error, "offsets are not committed");
+                // The commit is retried after the next heartbeat.
+                tracing::debug!(%error, "periodic offset commit failed");
             }
             interval = match next_beat(beat, &self.member, pause) {
                 Ok(interval) => interval,
@@ -347,7 +360,7 @@ impl Shared {
         }
     }
 
-    /// One heartbeat; answers when the next is due.
+    /// Sends one heartbeat and returns the interval until the next.
     async fn beat(&self) -> Result<Duration, ClientError> {
         let (epoch, held) = {
             let member = self.member.borrow();
@@ -386,7 +399,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The same, again and again while it may still succeed.
+    /// Commits, retrying retriable errors until `metadata_timeout`.
     async fn commit_patiently(&self) -> Result<(), ClientError> {
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;
@@ -396,7 +409,7 @@ impl Shared {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
-            // A heartbeat brings the newer epoch.
+            // The next heartbeat refreshes a stale member epoch.
             let is_behind =
                 matches!(error, ClientError::Refused { code: ErrorCode::StaleMemberEpoch, .. });
             if !is_behind && !passes(&error) || world.now() >= deadline {
@@ -408,10 +421,10 @@ impl Shared {
     }
 }
 
-/// When the group is to hear from a member again, after a heartbeat ended like this.
+/// Returns the delay until the next heartbeat, given the result of the last one.
 ///
 /// # Errors
-/// The group does not want it.
+/// Fails if the heartbeat failed with an error that retrying or rejoining cannot fix.
 pub(crate) fn next_beat(
     beat: Result<Duration, ClientError>,
     member: &RefCell<Member>,
@@ -419,7 +432,7 @@ pub(crate) fn next_beat(
 ) -> Result<Duration, ClientError> {
     match beat {
         Err(error) if passes(&error) => {
-            tracing::debug!(%error, "the group's broker does not answer");
+            tracing::debug!(%error, "heartbeat failed; retrying");
             Ok(pause)
         }
         Err(ClientError::Refused { code, .. }) if member.borrow_mut().is_sent_away(code) => {
@@ -429,7 +442,7 @@ pub(crate) fn next_beat(
     }
 }
 
-/// Whether asking again may help: a broker went away, or the group moves.
+/// Returns whether `error` is transient, such as a lost connection or a coordinator change.
 pub(crate) fn passes(error: &ClientError) -> bool {
     match error {
         ClientError::Channel(ChannelError::Unsupported { .. }) => false,
@@ -439,7 +452,7 @@ pub(crate) fn passes(error: &ClientError) -> bool {
     }
 }
 
-/// Whoever the group has given up on already need not leave any more.
+/// Treats `UNKNOWN_MEMBER_ID` as success when leaving: the group has already removed the member.
 pub(crate) fn has_left(told: Result<(), ClientError>) -> Result<(), ClientError> {
     match told {
         Err(ClientError::Refused { code: ErrorCode::UnknownMemberId, .. }) => Ok(()),

@@ -1,4 +1,6 @@
-//! The one way to speak to a peer: native client library (producer, consumer, admin) and the channel beneath it.
+//! A client library for Corelog and other Kafka-compatible brokers: producer, consumers and admin
+//! client, over the Kafka or the native protocol. Corelog's nodes also use it to connect to each
+//! other.
 //!
 //! ```no_run
 //! use client::{Cluster, ClusterConfig, Producer, ProducerConfig, Record};
@@ -11,19 +13,20 @@
 //! });
 //! ```
 //!
-//! Everything here belongs to one thread and runs on the [`runtime::World`] it is given: the real one from
-//! [`block_on`], a shard's own, or a simulated one in tests. `client/examples/quickstart.rs` is a whole program.
+//! All clients are single-threaded and run on the [`runtime::World`] that they are given: the one
+//! from [`block_on`], a shard's, or a simulated one in tests. See `client/examples/quickstart.rs`
+//! for a complete example.
 //!
-//! | to | use |
+//! | Task | Use |
 //! |---|---|
-//! | reach a cluster | [`Cluster`] |
-//! | write records | [`Producer`], [`Record`], [`Receipt`] |
-//! | write several records all or none | [`Producer::begin`], [`Producer::commit`] |
-//! | read records | [`Consumer`], [`Seek`], [`RecordView`] |
-//! | share partitions with others | [`GroupConsumer`] |
-//! | take work from a queue, record by record | [`ShareConsumer`], [`Outcome`] |
-//! | manage topics and groups | [`Admin`], [`NewTopic`] |
-//! | speak to another member of a cluster | [`Peer`] |
+//! | Connect to a cluster | [`Cluster`] |
+//! | Produce records | [`Producer`], [`Record`], [`Receipt`] |
+//! | Produce in a transaction | [`Producer::begin`], [`Producer::commit`] |
+//! | Consume records | [`Consumer`], [`Seek`], [`RecordView`] |
+//! | Consume in a consumer group | [`GroupConsumer`] |
+//! | Consume a queue in a share group | [`ShareConsumer`], [`AcknowledgeType`] |
+//! | Manage topics and groups | [`Admin`], [`NewTopic`] |
+//! | Connect from one node to another | [`Peer`] |
 
 mod accumulator;
 mod admin;

@@ -1,19 +1,22 @@
-//! Which partition a record goes to: by its key, as Kafka's Java client does, or stickily without one.
+//! Chooses a record's partition: by key hash as in Kafka's Java client, or with a sticky
+//! partitioner if there is no key.
 //!
-//! Keyed records use murmur2 over the key bytes, so a key lands where the Java client, franz-go and
-//! kafka-python put it. librdkafka's own default is CRC-32 (`consistent_random`): the same key then lands
-//! elsewhere, unless that client is set to `murmur2_random`.
+//! Keys are hashed with murmur2, so they map to the same partitions as with the Java client,
+//! franz-go and kafka-python. librdkafka defaults to CRC-32 (`consistent_random`) and agrees only
+//! if it is set to `murmur2_random`.
 
 #[cfg(test)]
 mod tests;
 
-/// Kafka's 32-bit murmur2 of `bytes`, with the seed and the signed reading its clients agree on.
+/// Returns the 32-bit murmur2 hash of `bytes`, with the same seed and signed result as Kafka's Java
+/// client.
 pub fn murmur2(bytes: &[u8]) -> i32 {
     const SEED: u32 = 0x9747_b28c;
     const MIX: u32 = 0x5bd1_e995;
     const SHIFT: u32 = 24;
 
-    // The reference keeps the length in an int; a key is far shorter than 2 GiB, and a longer one still hashes.
+    // The Java implementation uses a 32-bit length. Keys are far below 2 GiB, and truncation is
+    // harmless.
     let mut hash = SEED ^ (bytes.len() as u32);
     let (words, rest) = bytes.as_chunks::<4>();
     for word in words {
@@ -31,7 +34,8 @@ pub fn murmur2(bytes: &[u8]) -> i32 {
     (hash ^ (hash >> 15)) as i32
 }
 
-/// The partition of a keyed record among `partition_count` partitions; 0 when the topic has none.
+/// Returns the partition index for `key`, in `0..partition_count`, as Kafka's Java client does.
+/// Returns 0 if `partition_count` is 0.
 pub fn partition_for_key(key: &[u8], partition_count: usize) -> i32 {
     let positive = murmur2(key) & i32::MAX;
     match i32::try_from(partition_count) {
@@ -41,18 +45,18 @@ pub fn partition_for_key(key: &[u8], partition_count: usize) -> i32 {
     }
 }
 
-/// Spreads records without a key: one partition until about a batch's worth of bytes went there, then another at
-/// random (KIP-794). Sticking fills batches; counting bytes and not batches keeps the spread even when batches
-/// leave early because of the linger time.
+/// The sticky partitioner for records without a key (KIP-794). It uses one partition for about one
+/// batch of bytes, then picks another at random. Counting bytes rather than batches keeps the
+/// spread even when the linger time sends batches early.
 #[derive(Debug, Default)]
 pub(crate) struct Sticky {
-    /// The place in the list of usable partitions, with the bytes it may still take.
+    /// The current partition and the bytes left before switching.
     current: Option<(i32, usize)>,
 }
 
 impl Sticky {
-    /// The partition for the next `record_bytes`, chosen from `usable` (partitions with a known leader, never empty).
-    /// `random` is asked only when it is time to move.
+    /// Chooses the partition for a record of `record_bytes` from `usable`, the sorted, non-empty
+    /// list of partitions with a leader. `random` is called only when switching.
     pub(crate) fn choose(
         &mut self,
         usable: &[i32],

@@ -1,4 +1,5 @@
-//! A connection between members of a cluster: native frames of any kind, encoded and read by whoever calls.
+//! A connection between two nodes of a cluster. It carries arbitrary native frames, which the
+//! caller encodes and decodes.
 
 use std::time::Duration;
 
@@ -13,25 +14,26 @@ use crate::config::ClusterConfig;
 use crate::dialect::native::{Greeted, Speaker};
 use crate::error::ClientError;
 
-/// The most requests on one connection that have no answer yet.
+/// Maximum number of in-flight requests per connection.
 const IN_FLIGHT_MAX: usize = 4_096;
-/// What this program tells others of itself.
+/// The highest format level that this release supports, sent in the handshake.
 const FORMATS_KNOWN: u16 = formats::NEWEST.unsigned_abs();
 
-/// How to introduce oneself.
+/// Settings for [`Peer::connect`].
 #[derive(Debug, Clone)]
 pub struct PeerConfig {
-    /// The caller's name in the other's logs, such as `broker 3`.
+    /// The name of this node in the peer's logs, such as `broker 3`.
     pub name: String,
-    /// The cluster that the other must be of; `None` for who does not know yet.
+    /// The cluster id that the peer must have; `None` if this node has no cluster id yet.
     pub cluster_id: Option<String>,
-    /// How long connecting may take, and then the greeting.
+    /// Timeout for connecting, and again for the handshake.
     pub connect_timeout: Duration,
-    /// By what both sides know each other, if they do.
+    /// The configuration for mutual TLS; `None` for plaintext.
     pub trust: Option<Trust>,
 }
 
-/// A connection that has been greeted. Cheap to clone; it ends with the last clone.
+/// A native protocol connection to another node. Cheap to clone; it is closed when the last clone
+/// is dropped.
 #[derive(Clone)]
 pub struct Peer {
     speaker: Speaker,
@@ -39,10 +41,11 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Connects to `address`, `host:port`, and says hello.
+    /// Connects to `address` (`host:port`) and performs the handshake.
     ///
     /// # Errors
-    /// [`ClientError`]: nobody is there, or it is of another cluster.
+    /// Fails if the peer is unreachable or rejects the handshake, for example because it belongs to
+    /// another cluster.
     pub async fn connect(
         world: &World,
         address: &str,
@@ -61,11 +64,14 @@ impl Peer {
         Ok(Self { speaker, greeted })
     }
 
-    /// Sends a request: the head that `encode` writes for the correlation id it is given, and `payload` behind it.
-    /// Answers its answer's frame, which is never a refusal.
+    /// Sends a request and returns its response frame. `encode` writes the frame header for the
+    /// given correlation id; `payload` follows it.
     ///
-    /// Requests leave in the order of the calls, and this may be called again before the first answer came. One that
-    /// takes longer than `timeout` ends the connection.
+    /// Requests are sent in call order, and several may be in flight.
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`] if the peer sends an error frame; [`ClientError::Channel`] if the
+    /// connection fails or `timeout` elapses, which closes it.
     pub fn call(
         &self,
         timeout: Duration,
@@ -73,7 +79,7 @@ impl Peer {
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> impl Future<Output = Result<Bytes, ClientError>> {
         let speaker = self.speaker.clone();
-        // Queued now, not when the future is first polled; only beyond the limit it has to wait.
+        // Queue the request now rather than on first poll, unless the in-flight limit is reached.
         let begun = match speaker.channel().try_admit() {
             Some(admission) => Ok(speaker.submit(admission, Expect::Answer, payload, encode)),
             None => Err((payload, encode)),
@@ -90,10 +96,11 @@ impl Peer {
         }
     }
 
-    /// Queues a frame that is never answered. `Ok(false)` if too many are on their way, and this one is not sent.
+    /// Queues a frame that has no response. Returns `Ok(false)`, without sending, if the in-flight
+    /// limit is reached.
     ///
     /// # Errors
-    /// [`ClientError`]: the connection has ended, or the frame is too large.
+    /// Fails if the connection is closed or the frame is too large.
     pub fn tell(
         &self,
         payload: Vec<Bytes>,
@@ -104,22 +111,22 @@ impl Peer {
         Ok(true)
     }
 
-    /// The cluster that the other is of; empty if it does not know yet.
+    /// Returns the peer's cluster id; empty if it has none yet.
     pub fn cluster_id(&self) -> &str {
         &self.greeted.cluster_id
     }
 
-    /// The newest level of formats that the other knows: see [`protocol::formats`].
+    /// Returns the highest format level that the peer supports; see [`protocol::formats`].
     pub fn formats_known(&self) -> i16 {
         self.greeted.formats_known
     }
 
-    /// The level that the formats of the other's cluster are at.
+    /// Returns the finalized format level of the peer's cluster, as of the handshake.
     pub fn formats(&self) -> i16 {
         self.greeted.formats
     }
 
-    /// The other's `host:port`.
+    /// Returns the peer's `host:port`.
     pub fn address(&self) -> &str {
         self.speaker.channel().address()
     }
@@ -129,7 +136,7 @@ impl Peer {
         self.speaker.channel().is_alive()
     }
 
-    /// Ends when the connection does.
+    /// Waits until the connection is closed.
     pub async fn ended(&self) {
         self.speaker.channel().ended().await;
     }

@@ -1,4 +1,5 @@
-//! Writes records: takes them in, batches them per partition, and sees them through to their receipts.
+//! The producer: accepts records, batches them per partition and reports their delivery through
+//! receipts.
 
 mod driver;
 mod lane;
@@ -28,10 +29,11 @@ use crate::record::Record;
 use crate::transaction::TransactionalId;
 use crate::view::TopicView;
 
-/// Writes records to topics. Cheap to clone: clones share batches, memory and connections.
+/// Writes records to topics (Produce). Cheap to clone: clones share batches, memory and
+/// connections.
 ///
-/// Dropping the last clone still delivers what was accepted, as long as the program lives; [`Producer::close`] waits
-/// for it.
+/// After the last clone is dropped, accepted records are still delivered as long as the runtime
+/// keeps running. [`Producer::close`] waits for that.
 ///
 /// ```no_run
 /// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
@@ -39,7 +41,7 @@ use crate::view::TopicView;
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let producer = Producer::new(&cluster, ProducerConfig::default())?;
-/// let receipt = producer.send(Record::to("orders").key("customer-7").value("two of those")).await?;
+/// let receipt = producer.send(Record::to("orders").key("customer-7").value("2 items")).await?;
 /// println!("written at offset {:?}", receipt.await?.offset);
 /// producer.close().await?;
 /// # Ok(()) }
@@ -59,33 +61,33 @@ impl Drop for Handle {
 
 struct Shared {
     cluster: Cluster,
-    /// Its transactions, if it writes in such.
+    /// The transaction state, if the producer has a transactional id.
     transactions: Option<Transactions>,
     config: ProducerConfig,
     machine: RefCell<Accumulator<Rc<Completion>>>,
     topics: RefCell<BTreeMap<Rc<str>, Rc<TopicSlots>>>,
-    /// What each slot stands for.
+    /// The partition of each slot, by slot index.
     partitions: RefCell<Vec<Partition>>,
     lanes: RefCell<BTreeMap<i32, Rc<Lane>>>,
-    /// The machine has something to do.
+    /// Wakes the producer's task when the accumulator has work.
     wake: Notify,
-    /// Records are done: memory is free, a flush may be complete.
+    /// Signalled when records complete, which frees memory and may finish a flush.
     progress: Notify,
     is_closing: Cell<bool>,
     is_asking_identity: Cell<bool>,
-    /// Topics whose leaders are being looked up.
+    /// Topics with a metadata refresh in progress.
     refreshing: RefCell<BTreeSet<Rc<str>>>,
     ended: Notify,
     has_ended: Cell<bool>,
-    /// Why no producer id can be had, if it cannot.
+    /// The error with which InitProducerId failed permanently, if any.
     refused: RefCell<Option<ClientError>>,
 }
 
-/// A topic's partitions and their places in the accumulator.
+/// A topic's metadata and the accumulator slots of its partitions.
 struct TopicSlots {
     view: Rc<TopicView>,
     slots: Vec<SlotId>,
-    /// Partitions with a leader, for records that may go anywhere.
+    /// Partitions with a leader, for the sticky partitioner.
     usable: Vec<i32>,
     sticky: RefCell<Sticky>,
 }
@@ -97,10 +99,10 @@ struct Partition {
 }
 
 impl Producer {
-    /// A producer for the topics of `cluster`.
+    /// Creates a producer and starts its background task.
     ///
     /// # Errors
-    /// [`ClientError::Config`] for settings that contradict each other.
+    /// [`ClientError::Config`] if a setting is out of range or settings conflict.
     pub fn new(cluster: &Cluster, config: ProducerConfig) -> Result<Self, ClientError> {
         config.check()?;
         let nanos = |span: std::time::Duration| (Nanos::ZERO + span).get();
@@ -147,12 +149,16 @@ impl Producer {
         Ok(Self(Rc::new(Handle { shared })))
     }
 
-    /// Accepts a record. The receipt tells, when awaited, where it was written; records of one partition are written
-    /// in the order in which they were accepted. Waits only for the topic's description and for memory.
+    /// Adds a record to its partition's batch and returns a [`Receipt`] that resolves on delivery.
+    /// Records of one partition are written in the order in which they were accepted. Waits only
+    /// for topic metadata and buffer memory.
     ///
     /// # Errors
-    /// [`SendError::Cluster`] if the topic cannot be found, `TooLarge`, `Full` after waiting for memory for too long,
-    /// `Closed`.
+    /// - [`SendError::Cluster`] if the topic or partition cannot be found.
+    /// - [`SendError::TooLarge`] if the record exceeds `record_bytes_max`.
+    /// - [`SendError::Full`] if no memory is freed within `max_block`.
+    /// - [`SendError::Transaction`] if a transactional producer has no open transaction.
+    /// - [`SendError::Closed`] if the producer is closed.
     pub async fn send(&self, record: Record<'_>) -> Result<Receipt, SendError> {
         let shared = &self.0.shared;
         let (slot, partition, topic) = shared.place(&record).await?;
@@ -177,11 +183,12 @@ impl Producer {
         }
     }
 
-    /// Like [`Producer::send`], without ever waiting: fails with [`SendError::Full`] when memory is full, and when
-    /// the topic has not been described yet (send to it once, or call [`Producer::prepare`]).
+    /// Like [`Producer::send`], but never waits.
     ///
     /// # Errors
-    /// As for `send`.
+    /// As for `send`, except that [`SendError::Full`] is returned immediately if the buffer is full
+    /// or the topic's metadata is not loaded yet. Call `send` or [`Producer::prepare`] once to load
+    /// it.
     pub fn try_send(&self, record: Record<'_>) -> Result<Receipt, SendError> {
         let shared = &self.0.shared;
         if shared.is_closing.get() {
@@ -201,7 +208,8 @@ impl Producer {
         })
     }
 
-    /// Looks a topic up, so that the first record does not have to wait for it; answers its number of partitions.
+    /// Loads a topic's metadata, so that the first record does not wait for it. Returns the number
+    /// of partitions.
     ///
     /// # Errors
     /// [`SendError::Cluster`] if the topic cannot be found.
@@ -209,21 +217,23 @@ impl Producer {
         Ok(self.0.shared.topic(topic).await?.view.partitions.len())
     }
 
-    /// Sends what is waiting and ends when everything accepted before is done, delivered or not: the receipts tell.
+    /// Sends all buffered records and waits until each is delivered or has failed. Failures are
+    /// reported through the receipts.
     pub async fn flush(&self) {
         self.0.shared.drain().await;
     }
 
-    /// Accepts nothing more, and ends when everything accepted is done. A transaction that is open is aborted.
+    /// Stops accepting records and waits until each accepted record is delivered or has failed. An
+    /// open transaction is aborted.
     ///
     /// # Errors
-    /// [`ClientError`] if the cluster refused to give this producer an id, so that nothing could be sent.
+    /// Fails if the cluster rejected InitProducerId, so that no record could be sent.
     pub async fn close(self) -> Result<(), ClientError> {
         let shared = Rc::clone(&self.0.shared);
         if shared.transactions.as_ref().is_some_and(Transactions::is_open)
             && let Err(error) = self.abort().await
         {
-            tracing::debug!(%error, "a transaction is left to its timeout");
+            tracing::debug!(%error, "abort on close failed; the transaction will time out");
         }
         shared.begin_close();
         loop {
@@ -237,7 +247,7 @@ impl Producer {
         refused.map_or(Ok(()), Err)
     }
 
-    /// Bytes accepted and not yet delivered.
+    /// Returns the size in bytes of the records that are accepted but not yet delivered.
     pub fn pending_bytes(&self) -> usize {
         self.0.shared.machine.borrow().used_bytes()
     }
@@ -254,12 +264,12 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Whether a record may be sent now.
+    /// Checks that the transaction state, if any, allows sending records.
     fn allow(&self) -> Result<(), SendError> {
         self.transactions.as_ref().map_or(Ok(()), |it| it.allow().map_err(SendError::from))
     }
 
-    /// Sends what is waiting; ends when everything accepted before is done.
+    /// Flushes, then waits until all previously accepted records are complete.
     async fn drain(&self) {
         let last = {
             let mut machine = self.machine.borrow_mut();
@@ -295,14 +305,14 @@ impl Shared {
         Ok(Receipt::new(placed.completion, placed.index, timestamp_ms))
     }
 
-    /// Finds a record's place, asking the cluster for its topic if it must.
+    /// Chooses a record's partition and slot, fetching the topic's metadata if needed.
     async fn place(&self, record: &Record<'_>) -> Result<(SlotId, i32, Rc<str>), SendError> {
         if self.is_closing.get() {
             return Err(SendError::Closed);
         }
         let mut topic = self.topic(record.topic).await?;
         if record.partition.is_some_and(|index| topic.view.partition(index).is_none()) {
-            // It may have been added since.
+            // The partition may have been added since the metadata was cached.
             self.cluster.doubt_topic(record.topic);
             topic = self.ask_topic(record.topic).await?;
         }
@@ -345,7 +355,8 @@ impl Shared {
         Ok(self.enter(view))
     }
 
-    /// Gives every partition of the topic its slot; partitions keep theirs for ever.
+    /// Stores a topic's metadata and allocates slots for new partitions. A partition's slot never
+    /// changes.
     fn enter(&self, view: Rc<TopicView>) -> Rc<TopicSlots> {
         let mut topics = self.topics.borrow_mut();
         let name = Rc::clone(&view.topic.name);

@@ -1,32 +1,32 @@
-//! What a producer is given: one record, borrowed from the caller until it is accepted.
+//! The record type passed to the producer.
 
 pub use protocol::batch::records::Header;
 
-/// One record to produce. Everything is borrowed; accepting it copies it into its batch.
+/// A record to produce. All fields are borrowed; the producer copies them into a batch.
 ///
 /// ```
 /// use client::Record;
-/// let record = Record::to("orders").key(b"customer-7").value(b"two of those");
+/// let record = Record::to("orders").key(b"customer-7").value(b"2 items");
 /// assert_eq!(record.topic, "orders");
 /// ```
 #[derive(Debug, Clone, Copy)]
 pub struct Record<'a> {
     /// The topic's name.
     pub topic: &'a str,
-    /// The partition; `None` leaves it to the partitioner: by key, or stickily without one.
+    /// The partition index. If `None`, the [partitioner](crate::partitioner) chooses one.
     pub partition: Option<i32>,
-    /// The key; `None` and empty are different.
+    /// The key. A null key (`None`) is different from an empty key.
     pub key: Option<&'a [u8]>,
     /// The value; `None` is a tombstone, which deletes the key in a compacted topic.
     pub value: Option<&'a [u8]>,
     /// Headers, in the order in which consumers will see them.
     pub headers: &'a [Header<'a>],
-    /// Milliseconds since 1970 UTC; `None` takes the time of sending.
+    /// The timestamp in Unix milliseconds; `None` uses the current time.
     pub timestamp_ms: Option<i64>,
 }
 
 impl<'a> Record<'a> {
-    /// A record for `topic`, without key and value.
+    /// Creates a record for `topic` with a null key and value.
     pub fn to(topic: &'a str) -> Self {
         Self { topic, partition: None, key: None, value: None, headers: &[], timestamp_ms: None }
     }
@@ -49,7 +49,7 @@ impl<'a> Record<'a> {
         Self { headers, ..self }
     }
 
-    /// Chooses the partition.
+    /// Sets the partition index, bypassing the partitioner.
     #[must_use]
     pub fn partition(self, partition: i32) -> Self {
         Self { partition: Some(partition), ..self }

@@ -1,11 +1,12 @@
-//! Reads topics as a member of a share group (KIP-932): each record goes to one member, which says what became of it.
+//! A share group member (KIP-932). Each record is delivered to one member, which acknowledges it.
 //!
 //! ```text
-//!   group ── assigned ──▶ leaders ── a session with each ──▶ ready ── poll ──▶ the program
+//!   group ── assigned ──▶ leaders ── one session each ─────▶ ready ── poll ──▶ application
 //!                            ▲                                                    │
 //!                            └────────────── accept, release, reject ─────────────┘
 //! ```
-//! Nothing is asked for before the program wants it: from when it is handed out, a record's time runs.
+//! Records are not prefetched, because their acquisition lock starts to expire as soon as they are
+//! fetched.
 
 pub(crate) mod session;
 mod taken;
@@ -29,17 +30,18 @@ use crate::error::{ClientError, ConsumeError};
 use crate::group::member::{Beat, Held, LEAVE, Member};
 use crate::group::{has_left, next_beat};
 
-/// A partition, by its topic's id and number.
+/// A partition, as (topic id, partition index).
 pub(crate) type Place = (TopicId, i32);
 
-/// How a member of a share group works.
+/// Settings of a [`ShareConsumer`].
 #[derive(Debug, Clone)]
 pub struct ShareConfig {
-    /// No more records than that from a broker at once; `None`: whole batches, as many as it finds good.
+    /// Strict limit on the records acquired per fetch. With `None`, the default, the broker returns
+    /// whole batches.
     pub records_max: Option<u32>,
-    /// One answer carries at most about this many bytes.
+    /// Approximate maximum size of a fetch response in bytes. Default: 16 MiB.
     pub fetch_bytes_max: usize,
-    /// How long a broker may wait for records before it answers.
+    /// How long a broker may wait for records before it responds. Default: 500 ms.
     pub fetch_wait_max: Duration,
 }
 
@@ -53,18 +55,19 @@ impl Default for ShareConfig {
     }
 }
 
-/// What became of a record.
+/// How a share group member acknowledges records (KIP-932).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is done: nobody gets it again.
+    /// The record was processed and is not delivered again.
     Accept,
-    /// Somebody else shall have it.
+    /// The record is made available for redelivery.
     Release,
-    /// Nobody can do it: it is given up, and goes to the dead letters if the group has a queue for them.
+    /// The record cannot be processed. It is archived, and copied to the group's dead-letter topic
+    /// if there is one.
     Reject,
 }
 
-/// What acknowledgements say on the wire besides: that there is no record, and that more time is needed.
+/// The other acknowledge types on the wire: an offset without a record, and a lock renewal.
 const GAP: i8 = 0;
 const RENEW: i8 = 4;
 
@@ -78,20 +81,21 @@ impl Outcome {
     }
 }
 
-/// A member of a share group.
+/// A member of a share group (KIP-932), which consumes topics as queues. Acquired records are
+/// redelivered unless they are acknowledged before their lock expires.
 ///
 /// ```no_run
 /// # async fn example(world: runtime::World) -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
-/// use client::{Cluster, ClusterConfig, Outcome, ShareConfig, ShareConsumer};
+/// use client::{AcknowledgeType, Cluster, ClusterConfig, ShareConfig, ShareConsumer};
 ///
 /// let cluster = Cluster::connect(&world, ClusterConfig::kafka("127.0.0.1:9092")).await?;
 /// let consumer = ShareConsumer::join(&cluster, "workers", &["jobs"], ShareConfig::default()).await?;
-/// while let Some(taken) = consumer.poll(Duration::from_secs(60)).await? {
-///     for (record, deliveries) in taken.records() {
+/// while let Some(acquired) = consumer.poll(Duration::from_secs(60)).await? {
+///     for (record, deliveries) in acquired.records() {
 ///         println!("{} {:?} ({deliveries})", record.offset, record.value);
 ///     }
-///     consumer.acknowledge(&taken, Outcome::Accept).await?;
+///     consumer.acknowledge(&acquired, AcknowledgeType::Accept).await?;
 /// }
 /// consumer.leave().await?;
 /// # Ok(()) }
@@ -106,27 +110,27 @@ struct Shared {
     topics: Vec<String>,
     config: ShareConfig,
     member: RefCell<Member>,
-    /// By the leaders' numbers.
+    /// Per-leader state, by broker id.
     leaders: RefCell<BTreeMap<i32, Rc<Leader>>>,
     ready: RefCell<VecDeque<Taken>>,
-    /// Which leader is asked next, where it is one after the other.
+    /// Round-robin counter that selects the next leader when `records_max` is set.
     turn: Cell<usize>,
-    /// For how long records are this member's own.
+    /// The acquisition lock duration, as last reported by a broker.
     lock: Cell<Duration>,
-    /// The group is to be told something before its time.
+    /// Wakes the heartbeat task early.
     wake: Notify,
-    /// The group or a leader has answered.
+    /// Signalled after each heartbeat or fetch.
     news: Notify,
     failure: RefCell<Option<ConsumeError>>,
     is_closed: Cell<bool>,
 }
 
-/// A broker that leads partitions which this member reads.
+/// The share session with a broker that leads assigned partitions.
 struct Leader {
     session: RefCell<Session>,
-    /// Requests of a session go one after the other.
+    /// Serializes the session's requests.
     turn: Semaphore,
-    /// Whether records are being asked for.
+    /// Whether a ShareFetch is in flight.
     is_asked: Cell<bool>,
 }
 
@@ -138,11 +142,12 @@ impl Drop for ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// Becomes a member of `group` that reads `topics`.
+    /// Joins `group`, subscribed to `topics` (ShareGroupHeartbeat), and starts the heartbeat task.
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`]; [`ClientError::Refused`] if the group takes no further members or is of another kind;
-    /// [`ClientError::Config`] in the native protocol, which knows no groups.
+    /// [`ClientError::NoSuchTopic`] if a topic does not exist; [`ClientError::Rejected`] if the
+    /// group is full or is not a share group; [`ClientError::Config`] over the native protocol,
+    /// which has no group APIs.
     pub async fn join(
         cluster: &Cluster,
         group: &str,
@@ -175,17 +180,19 @@ impl ShareConsumer {
         Ok(Self { shared })
     }
 
-    /// The next records for this member, waiting at most `timeout`; `None` if none came.
+    /// Acquires and returns records of one partition (ShareFetch), or `None` if none arrive within
+    /// `timeout`.
     ///
     /// # Errors
-    /// [`ConsumeError::Damaged`] for one partition, and what a broker refuses for good.
+    /// [`ConsumeError::Damaged`] if a batch is corrupt; [`ConsumeError::Cluster`] if a broker
+    /// returns a non-retriable error.
     pub async fn poll(&self, timeout: Duration) -> Result<Option<Taken>, ConsumeError> {
         let shared = &self.shared;
         let world = shared.cluster.world();
         let deadline = world.now() + timeout;
         loop {
             let news = shared.news.notified();
-            // What ended the membership is told to whoever asks again, too.
+            // An error that ended the membership is returned by every later call too.
             let failure = match shared.is_closed.get() {
                 true => shared.failure.borrow().clone(),
                 false => shared.failure.borrow_mut().take(),
@@ -202,21 +209,22 @@ impl ShareConsumer {
             if left.is_zero() {
                 return Ok(None);
             }
-            // An elapsed time is as good as news.
+            // A timeout and a wake-up are handled the same way.
             let _elapsed = world.timeout(left, news).await.is_err();
         }
     }
 
-    /// Says what became of records; that is on disk when this returns.
+    /// Acknowledges all records in `batch` (ShareAcknowledge). The result is durable when this
+    /// returns.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`ErrorCode::InvalidRecordState`] if they are not this member's any more: others get
-    /// them, too.
+    /// [`ClientError::Rejected`] with [`ErrorCode::InvalidRecordState`] if this member no longer
+    /// holds the records' locks, so that they may be redelivered.
     pub async fn acknowledge(&self, taken: &Taken, outcome: Outcome) -> Result<(), ClientError> {
         self.acknowledge_until(taken, i64::MAX, outcome).await
     }
 
-    /// The same for those below an offset; the others stay this member's.
+    /// Acknowledges the records in `batch` below the offset `before`. The rest remain acquired.
     ///
     /// # Errors
     /// As [`Self::acknowledge`].
@@ -229,8 +237,8 @@ impl ShareConsumer {
         self.shared.say(taken.broker, &said(taken, before, outcome.wire())).await
     }
 
-    /// Sees to it that records stay this member's own, for as long as this is awaited; those that wait for
-    /// [`Self::poll`], too.
+    /// Keeps renewing the locks of `batch`, and of records waiting for [`Self::poll`], while this
+    /// future is polled (KIP-1222). It completes only when the membership ends.
     pub async fn keep(&self, taken: &Taken) {
         let shared = &self.shared;
         let world = shared.cluster.world();
@@ -241,24 +249,26 @@ impl ShareConsumer {
             for one in std::iter::once(taken).chain(&waiting) {
                 one.locked_at.set(world.now());
                 if let Err(error) = shared.say(one.broker, &said(one, i64::MAX, RENEW)).await {
-                    tracing::debug!(%error, "locks are not renewed");
+                    tracing::debug!(%error, "lock renewal failed");
                 }
             }
         }
     }
 
-    /// Leaves: others get what this member has not acknowledged.
+    /// Closes the share sessions and leaves the group. Unacknowledged records are released for
+    /// redelivery.
     ///
     /// # Errors
-    /// The group was not told: it waits for the member's session to end.
+    /// Fails if the leave request fails; the group then removes the member when its session times
+    /// out.
     pub async fn leave(self) -> Result<(), ClientError> {
         let shared = &self.shared;
         shared.is_closed.set(true);
         let leaders: Vec<i32> = shared.leaders.borrow().keys().copied().collect();
         for broker in leaders {
             if let Err(error) = shared.part_from(broker).await {
-                // It ends with the connection.
-                tracing::debug!(broker, %error, "a session was not ended");
+                // The broker also closes the session when the connection closes.
+                tracing::debug!(broker, %error, "failed to close share session");
             }
         }
         has_left(shared.tell(LEAVE).await.map(drop))
@@ -270,12 +280,12 @@ fn said(taken: &Taken, before: i64, kind: i8) -> ShareSaid {
 }
 
 impl Shared {
-    /// Says that this member lives, time and again.
+    /// Sends periodic heartbeats until the consumer is closed.
     async fn keep_in_touch(self: Rc<Self>) {
         let (world, pause) = (self.cluster.world(), self.cluster.config().retry_pause);
         let mut interval = pause;
         while !self.is_closed.get() {
-            // An elapsed time is as good as a wake-up.
+            // A timeout and a wake-up are handled the same way.
             let _elapsed = world.timeout(interval, self.wake.notified()).await.is_err();
             if self.is_closed.get() {
                 break;
@@ -292,7 +302,7 @@ impl Shared {
         }
     }
 
-    /// One heartbeat; answers when the next is due.
+    /// Sends one heartbeat and returns the interval until the next.
     async fn beat(&self) -> Result<Duration, ClientError> {
         let epoch = self.member.borrow().epoch();
         self.tell(epoch).await
@@ -315,8 +325,9 @@ impl Shared {
         Ok(interval)
     }
 
-    /// Asks every leader for records that is not being asked. Where only so many are wanted it is one leader after the other:
-    /// each time that a record is given back counts as a delivery.
+    /// Starts a fetch from every leader that has none in flight. With `records_max`, fetches from
+    /// one leader at a time, because surplus records would be released with an increased delivery
+    /// count.
     async fn ask(self: &Rc<Self>) -> Result<(), ClientError> {
         let mut leaders: Vec<(i32, Held)> = self.find_leaders().await?.into_iter().collect();
         if self.config.records_max.is_some() && !leaders.is_empty() {
@@ -356,14 +367,14 @@ impl Shared {
         Rc::clone(leaders.entry(broker).or_insert_with(fresh))
     }
 
-    /// Who leads the partitions that this member shall read.
+    /// Groups the assigned partitions by leader.
     async fn find_leaders(&self) -> Result<BTreeMap<i32, Held>, ClientError> {
         let mut missing = self.member.borrow().assigned().clone();
         let mut leaders: BTreeMap<i32, Held> = BTreeMap::new();
         for topic in &self.topics {
             let view = match self.cluster.topic(topic).await {
                 Ok(view) => view,
-                // It was deleted, and may be made anew.
+                // The topic was deleted, but may be recreated.
                 Err(ClientError::NoSuchTopic(_)) => continue,
                 Err(error) => return Err(error),
             };
@@ -377,7 +388,7 @@ impl Shared {
             }
         }
         if !missing.is_empty() {
-            // They have no leader, or are newer than what is known.
+            // Some assigned partitions have no leader or are missing from the cached metadata.
             self.doubt_topics();
         }
         Ok(leaders)
@@ -387,7 +398,8 @@ impl Shared {
         self.topics.iter().for_each(|topic| self.cluster.doubt_topic(topic));
     }
 
-    /// Takes records from a leader. False if something went wrong, so that it is better to wait a little.
+    /// Acquires records from one leader. Returns `false` after an error, so that the caller backs
+    /// off.
     async fn take(&self, broker: i32, leader: &Leader, wanted: &Held) -> bool {
         let _turn = leader.turn.acquire(1).await;
         if self.is_closed.get() {
@@ -397,7 +409,7 @@ impl Shared {
         let parts = match self.fetch(broker, leader, wanted).await {
             Ok(parts) => parts,
             Err(error) => {
-                tracing::debug!(broker, %error, "a leader hands nothing out");
+                tracing::debug!(broker, %error, "share fetch failed");
                 leader.session.borrow_mut().lose();
                 self.doubt_topics();
                 return false;
@@ -422,7 +434,7 @@ impl Shared {
             if let Some(gap) = self.keep_ready((broker, asked_at), part)
                 && let Err(error) = self.say_in_turn(broker, leader, &gap).await
             {
-                tracing::debug!(broker, %error, "a gap is not acknowledged");
+                tracing::debug!(broker, %error, "failed to acknowledge an offset gap");
             }
         }
         went_well
@@ -455,7 +467,8 @@ impl Shared {
         Ok(parts)
     }
 
-    /// Keeps what came for the program. Where there is no record, that is to be said.
+    /// Queues fetched records for `poll`. If the acquired offsets contain no records, returns a gap
+    /// acknowledgement to send.
     fn keep_ready(&self, (broker, asked_at): (i32, Nanos), part: SharePart) -> Option<ShareSaid> {
         let SharePart { place, records, acquired, .. } = part;
         let first = acquired.first()?.first;
@@ -522,7 +535,7 @@ impl Shared {
         said
     }
 
-    /// Ends the session with a leader, if there is one: what this member has is given back.
+    /// Closes the share session with a leader, if one is open, which releases the acquired records.
     async fn part_from(&self, broker: i32) -> Result<(), ClientError> {
         let leader = self.leader(broker);
         let _turn = leader.turn.acquire(1).await;

@@ -1,5 +1,5 @@
-//! The conversation of a producer with the coordinator of its transactions: who it is, what it writes to, and how each
-//! transaction ends. It asks again for as long as that may help; what it does not know is which records there are.
+//! The producer's client for the transaction coordinator: initializes the producer id, adds
+//! partitions and offsets, and ends transactions, with retries. It does not track records.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -16,49 +16,53 @@ use crate::dialect::Peer;
 use crate::error::{ChannelError, ClientError, TransactionError};
 use crate::group::passes;
 
-/// How soon to ask again while the transaction before is still being ended: that takes a few milliseconds.
+/// Retry backoff after `CONCURRENT_TRANSACTIONS`; the previous transaction completes within
+/// milliseconds.
 const SOON: Duration = Duration::from_millis(20);
 
-/// Who has read the offsets that a transaction commits.
+/// Identifies the consumer whose offsets a transaction commits, like Kafka's
+/// `ConsumerGroupMetadata` (KIP-447).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
-    /// The group.
+    /// The group id.
     pub group: String,
-    /// The member, or empty.
+    /// The member id; empty for a consumer that is not a group member.
     pub member_id: String,
-    /// The member's epoch, or -1. A member that is behind its group is refused.
+    /// The member epoch, or -1 for a consumer that is not a group member. A commit with a stale
+    /// epoch is rejected.
     pub epoch: i32,
 }
 
 impl Membership {
-    /// Somebody who reads partitions of his own choice, and is no member. Nobody checks that he is the only one.
+    /// Returns the metadata for a consumer with manually assigned partitions. Such commits are not
+    /// fenced against other consumers.
     pub fn outside(group: &str) -> Self {
         Self { group: group.to_owned(), member_id: String::new(), epoch: -1 }
     }
 }
 
-/// A transactional id, and who writes under it.
+/// A transactional id with its current producer id, epoch and coordinator.
 pub(crate) struct TransactionalId {
     cluster: Cluster,
     id: Rc<str>,
     timeout_ms: i32,
     patience: Duration,
-    /// The broker that coordinates it, as far as is known.
+    /// The cached broker id of the transaction coordinator.
     home: Cell<Option<i32>>,
     held: RefCell<Option<Held>>,
 }
 
-/// What the coordinator said.
+/// The producer state assigned by the transaction coordinator.
 #[derive(Debug, Clone)]
 struct Held {
     writer: Writer,
     identity: Identity,
-    /// Numbers under this identity may have holes: the next transaction needs another epoch.
+    /// Whether the sequence numbers may have gaps, so that the next transaction needs a new epoch.
     is_worn: bool,
 }
 
 impl TransactionalId {
-    /// `timeout` is how long a transaction may be open. Whatever is asked is tried for as long as `patience`.
+    /// `timeout` is the transaction timeout. Requests are retried for `retry_timeout`.
     pub(crate) fn new(cluster: &Cluster, id: &str, timeout: Duration, patience: Duration) -> Self {
         Self {
             cluster: cluster.clone(),
@@ -70,7 +74,8 @@ impl TransactionalId {
         }
     }
 
-    /// Commits or aborts the open transaction. `Uncertain` if it may have come to that; then the same may be asked again.
+    /// Commits or aborts the open transaction. Returns `Uncertain` if the outcome is unknown; the
+    /// same call may then be repeated.
     pub(crate) async fn end(&self, committed: bool) -> Result<(), TransactionError> {
         let held = self.held()?;
         let who = (&held.writer, held.identity);
@@ -84,7 +89,8 @@ impl TransactionalId {
         Ok(())
     }
 
-    /// Who the next batches are from. The first time, whoever used the id before is fenced, and what it has open is aborted.
+    /// Returns the producer id and epoch for the next transaction. The first call, and any call
+    /// that needs an epoch bump, sends InitProducerId, which fences earlier producers.
     pub(crate) async fn identity(&self) -> Result<Identity, TransactionError> {
         let held = self.held.borrow().clone();
         if let Some(held) = held.as_ref().filter(|held| !held.is_worn) {
@@ -100,19 +106,19 @@ impl TransactionalId {
         Ok(identity)
     }
 
-    /// Has the id taken anew before the next transaction.
+    /// Forces an InitProducerId request before the next transaction.
     pub(crate) fn wear_out(&self) {
         if let Some(held) = self.held.borrow_mut().as_mut() {
             held.is_worn = true;
         }
     }
 
-    /// Who writes, once that is known.
+    /// Returns the transactional id and version, once the id is initialized.
     pub(crate) fn writer(&self) -> Option<Writer> {
         self.held.borrow().as_ref().map(|held| held.writer.clone())
     }
 
-    /// Whether partitions must be announced before they are written to.
+    /// Returns whether partitions must be added explicitly, as in transaction version 1.
     pub(crate) fn must_announce(&self) -> bool {
         let held = self.held.borrow();
         held.as_ref().is_some_and(|held| held.writer.rules == Rules::Announced)
@@ -150,7 +156,7 @@ impl TransactionalId {
         self.held.borrow().clone().ok_or(TransactionError::Misplaced("no transaction was begun"))
     }
 
-    /// Asks the coordinator, wherever it is.
+    /// Runs `attempt` on the transaction coordinator, with retries and coordinator lookup.
     async fn ask<T>(
         &self,
         ask: impl AsyncFn(&Peer) -> Result<T, ClientError>,
@@ -170,7 +176,7 @@ impl TransactionalId {
         .await
     }
 
-    /// Asks again while that may help.
+    /// Retries `attempt` after retriable errors until `retry_timeout`.
     async fn patiently<T>(
         &self,
         ask: impl AsyncFn() -> Result<T, ClientError>,
@@ -185,19 +191,20 @@ impl TransactionalId {
             if !may_pass(&error) || world.now() >= deadline {
                 return Err(error);
             }
-            tracing::debug!(id = &*self.id, %error, "a transaction has to wait");
+            tracing::debug!(id = &*self.id, %error, "transactional request failed; retrying");
             let pause = self.cluster.config().retry_pause;
             world.sleep(if is_ending(&error) { SOON.min(pause) } else { pause }).await;
             if is_unreached(&error)
                 && let Err(error) = self.cluster.refresh_view().await
             {
-                tracing::debug!(%error, "no broker describes the cluster");
+                tracing::debug!(%error, "metadata refresh failed");
             }
         }
     }
 }
 
-/// An old epoch may also be that of a transaction that took too long; only fencing itself is told for sure.
+/// Maps only `PRODUCER_FENCED` to `Fenced`, because an invalid epoch may also mean that the
+/// transaction timed out.
 fn not_only_fenced(error: ClientError) -> TransactionError {
     match error {
         ClientError::Refused { code: ErrorCode::ProducerFenced, .. } => TransactionError::Fenced,
@@ -205,12 +212,13 @@ fn not_only_fenced(error: ClientError) -> TransactionError {
     }
 }
 
-/// Whether asking again may help.
+/// Returns whether a retry may succeed.
 fn may_pass(error: &ClientError) -> bool {
     passes(error) || matches!(error, ClientError::Refused { code, .. } if code.retriable())
 }
 
-/// Whether the broker may have come, or moved, since the cluster was last looked at.
+/// Returns whether the broker could not be reached, so that its cached address may be missing or
+/// stale.
 fn is_unreached(error: &ClientError) -> bool {
     matches!(
         error,
@@ -219,7 +227,7 @@ fn is_unreached(error: &ClientError) -> bool {
     )
 }
 
-/// Whether the coordinator only has to end the transaction before.
+/// Returns whether the coordinator is still completing the previous transaction.
 fn is_ending(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { code: ErrorCode::ConcurrentTransactions, .. })
 }

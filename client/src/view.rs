@@ -1,20 +1,20 @@
-//! What the cluster says about itself: brokers, topics, partitions.
+//! Cluster metadata: brokers, topics and partitions.
 
 use std::rc::Rc;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 
-/// A broker and where to reach it.
+/// A broker's id and advertised address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
-    /// Its number in the cluster.
+    /// The broker id.
     pub id: i32,
     /// Host name or address.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// The rack it says it stands in.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
 }
 
@@ -29,31 +29,31 @@ impl Broker {
     }
 }
 
-/// The cluster as one broker sees it.
+/// The cluster metadata reported by one broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterView {
-    /// The cluster's name.
+    /// The cluster id, if the broker reports one.
     pub cluster_id: Option<String>,
-    /// Which broker takes administrative requests.
+    /// Id of the broker that accepts admin requests.
     pub controller: Option<i32>,
     /// Every live broker.
     pub brokers: Vec<Broker>,
 }
 
-/// Names a topic for a request: brokers are asked by id where they speak ids, else by name.
+/// A topic's name and id. Requests use the id where their version supports it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TopicRef {
     pub(crate) name: Rc<str>,
     pub(crate) id: TopicId,
 }
 
-/// A topic and its partitions, as far as the cluster has told.
+/// A topic's metadata, from a Metadata response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicView {
     pub(crate) topic: Rc<TopicRef>,
-    /// Whether it belongs to the system itself.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Its partitions, by number.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionView>,
 }
 
@@ -63,20 +63,20 @@ impl TopicView {
         &self.topic.name
     }
 
-    /// The topic's id; zero from a cluster that has none.
+    /// Returns the topic id (KIP-516); zero if the cluster does not support topic ids.
     pub fn id(&self) -> TopicId {
         self.topic.id
     }
 
-    /// Keeps what `known` says of partitions whose leaders it knows to be newer: a broker that is cut off from its
-    /// cluster may still believe that it leads (KIP-320).
+    /// Keeps the partitions from `known` that have a higher leader epoch, because an isolated
+    /// broker may report stale leaders (KIP-320).
     pub(crate) fn keep_newer(&mut self, known: &Self) {
         if self.id() != known.id() {
             return;
         }
         for partition in &mut self.partitions {
             if let Some(known) = known.partition(partition.index)
-                // -1: an old broker does not say.
+                // Old brokers report -1, which cannot be compared.
                 && (0..known.leader_epoch).contains(&partition.leader_epoch)
             {
                 partition.clone_from(known);
@@ -84,38 +84,38 @@ impl TopicView {
         }
     }
 
-    /// The partition of this number.
+    /// Returns the partition with this index, if it exists.
     pub fn partition(&self, index: i32) -> Option<&PartitionView> {
         let place = self.partitions.binary_search_by_key(&index, |partition| partition.index);
         place.ok().map(|place| &self.partitions[place])
     }
 }
 
-/// A partition: who leads it and who holds copies.
+/// A partition's leader and replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionView {
-    /// Its number in the topic.
+    /// The partition index.
     pub index: i32,
-    /// The broker that takes produces and fetches, if there is one.
+    /// The leader's broker id, or `None` if the partition has no leader.
     pub leader: Option<i32>,
-    /// Which leader in a row that is; -1 if the cluster does not say.
+    /// The leader epoch (KIP-320); -1 if the broker does not report it.
     pub leader_epoch: i32,
-    /// The brokers that hold a copy, preferred leader first.
+    /// Broker ids of the replicas, preferred leader first.
     pub replicas: Vec<i32>,
-    /// Those of them whose copies are complete.
+    /// Broker ids of the in-sync replicas (ISR).
     pub in_sync: Vec<i32>,
-    /// What is wrong with it, if anything.
+    /// The partition's error code in the Metadata response, if any.
     pub error: Option<ErrorCode>,
 }
 
-/// One topic of an answer: the topic, or why it could not be described.
+/// One topic of a Metadata response: its metadata or its error code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Described {
     pub(crate) name: Rc<str>,
     pub(crate) outcome: Result<TopicView, ErrorCode>,
 }
 
-/// An answer to a question about the cluster.
+/// The contents of a Metadata response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Metadata {
     pub(crate) cluster: ClusterView,

@@ -1,11 +1,12 @@
-//! What a coordinator must never forget: which disk it is, which cluster it is of, its term and its vote.
+//! A coordinator's durable identity and Raft vote: disk ID, cluster ID, term and vote.
 //!
 //! ```text
 //! block 0 │ block 1 │ block 2 │ block 3      4 KiB each, one copy each, with a checksum
 //! even sequences    │ odd sequences          written one block after the other, each synced
 //! ```
-//! A crash tears one block at the most, so whatever was written whole has an intact copy. If both copies of a pair are
-//! damaged, they may have held the newest vote: then the disk is *doubtful*, and must not vote again as who it was.
+//! A crash tears at most one block, so every completed write leaves an intact copy. If both copies
+//! of a pair are damaged, the latest vote may be lost. The disk is then *doubtful* and must not
+//! vote again under its old identity.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,51 +15,51 @@ use protocol::crc::crc32c;
 use protocol::mutation::{self, Bug};
 use runtime::{File, OpenOptions, World};
 
-/// What is written of one copy.
+/// Size of one copy.
 const BLOCK_BYTES: usize = 4096;
 const COPIES: usize = 4;
 const FILE_BYTES: usize = COPIES * BLOCK_BYTES;
 const MAGIC: [u8; 8] = *b"CORELOGB";
 const VERSION: u32 = 1;
-/// The longest id a cluster may have.
+/// Maximum length of a cluster ID.
 pub(crate) const CLUSTER_ID_BYTES_MAX: usize = 64;
 
-/// What the disk says of the coordinator.
+/// The identity and vote stored on a coordinator's disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Ballot {
-    /// Drawn when the disk was first used: under this id the consensus knows the member. Never 0.
+    /// A random ID assigned when the disk is first used; this is the node's Raft ID. Never 0.
     pub(crate) disk: u64,
-    /// The number of the coordinator that uses it.
+    /// The configured ID of the coordinator that owns the disk.
     pub(crate) id: u32,
-    /// The cluster it is of; empty as long as it belongs to none.
+    /// The cluster ID, or empty if the node has not joined a cluster yet.
     pub(crate) cluster_id: String,
-    /// The newest term it has seen.
+    /// The latest Raft term that the node has seen.
     pub(crate) term: u64,
-    /// Whom it voted for in that term; 0 for nobody.
+    /// The candidate that the node voted for in that term, or 0 if it has not voted.
     pub(crate) vote: u64,
 }
 
-/// What was found on the disk.
+/// The result of reading the ballot file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// It was never used.
+    /// The file does not exist: the disk is new.
     Nothing,
-    /// The newest ballot that can have been told to anybody.
+    /// The latest ballot that may have been exposed to other nodes.
     Whole(Ballot),
-    /// A newer one may be lost.
+    /// The file is damaged, and the latest ballot may be lost.
     Doubtful,
 }
 
-/// The file, open.
+/// An open ballot file.
 pub(crate) struct BallotFile {
     world: World,
     file: File,
-    /// Of the newest copy.
+    /// Sequence number of the latest copy.
     sequence: u64,
 }
 
 impl BallotFile {
-    /// Looks at what is there.
+    /// Reads and validates the ballot file without modifying it.
     pub(crate) async fn read(world: &World, path: &Path) -> io::Result<Found> {
         if !world.disk().exists(path).await? {
             return Ok(Found::Nothing);
@@ -67,17 +68,18 @@ impl BallotFile {
         Ok(judge(&copies(&bytes)).map_or(Found::Doubtful, |(_, ballot)| Found::Whole(ballot)))
     }
 
-    /// Begins a file with `ballot` in every copy, in place of whatever was there. Durable when it returns.
+    /// Atomically and durably replaces the file with one that has `ballot` in every copy.
     pub(crate) async fn create(world: &World, path: &Path, ballot: &Ballot) -> io::Result<()> {
         let mut bytes = vec![0; FILE_BYTES];
         for (copy, block) in bytes.chunks_exact_mut(BLOCK_BYTES).enumerate() {
-            // Sequence 0 in the first pair, 1 in the second: as if it had been written twice.
+            // Sequence 0 in the first pair and 1 in the second, as if the ballot had been written
+            // twice.
             block.copy_from_slice(&encode(ballot, copy as u64 / 2));
         }
         world.disk().replace(path, bytes).await
     }
 
-    /// Opens a file that [`read`](Self::read) found whole.
+    /// Opens a file that [`read`](Self::read) found intact.
     pub(crate) async fn open(world: &World, path: PathBuf) -> io::Result<(Self, Ballot)> {
         let bytes = world.disk().read_to_end(&path, FILE_BYTES).await?;
         let judged = judge(&copies(&bytes));
@@ -86,14 +88,15 @@ impl BallotFile {
         let options = OpenOptions { write: true, synchronous: true, ..OpenOptions::default() };
         let file = world.disk().open(path, options).await?;
         let mut ballots = Self { world: world.clone(), file, sequence };
-        // Copies that a crash has torn are made whole before anything rests on them.
+        // Rewrite both pairs to repair any copy torn by a crash before relying on it.
         for _ in 0..COPIES / 2 {
             ballots.write(&ballot).await?;
         }
         Ok((ballots, ballot))
     }
 
-    /// Writes the ballot twice. It may be told to others once this has returned, and only then.
+    /// Durably writes two copies of the ballot. It must not be exposed to other nodes before this
+    /// returns.
     pub(crate) async fn write(&mut self, ballot: &Ballot) -> io::Result<()> {
         self.sequence += 1;
         if mutation::on(Bug::VoteNotPersisted) {
@@ -123,10 +126,10 @@ fn encode(ballot: &Ballot, sequence: u64) -> [u8; BLOCK_BYTES] {
     bytes.extend(cluster_id);
     bytes.resize(BLOCK_BYTES - 4, 0);
     bytes.extend(crc32c(&bytes).to_le_bytes());
-    bytes.try_into().expect("it was filled up to a block")
+    bytes.try_into().expect("the buffer was padded to one block")
 }
 
-/// A copy's sequence and what it says, if it is whole.
+/// Decodes a copy's sequence number and ballot, or returns `None` if it is damaged.
 fn decode(block: &[u8]) -> Option<(u64, Ballot)> {
     let (body, crc) = block.split_last_chunk::<4>()?;
     if block.len() != BLOCK_BYTES || crc32c(body) != u32::from_le_bytes(*crc) {
@@ -156,9 +159,9 @@ fn copies(bytes: &[u8]) -> Vec<Option<(u64, Ballot)>> {
     copies
 }
 
-/// The newest ballot that can have been told; `None` if it may be lost.
+/// The latest ballot that may have been exposed to other nodes, or `None` if it may be lost.
 fn judge(copies: &[Option<(u64, Ballot)>]) -> Option<(u64, Ballot)> {
-    // Each pair has a whole copy: one that lacks both may have held the newest.
+    // Each pair needs an intact copy: a fully damaged pair may have held the latest ballot.
     if copies.chunks(2).any(|pair| pair.iter().all(Option::is_none)) {
         return None;
     }

@@ -1,9 +1,10 @@
-//! How a cluster begins, and how a coordinator without a log finds the one it belongs to.
+//! Cluster bootstrap, and cluster discovery for a coordinator without a log.
 //!
-//! A new disk belongs to no cluster. Its coordinator greets the others until one of them knows the cluster, and joins it;
-//! what it lacks it is sent. If nobody knows one, there is none yet: then the coordinator with the smallest number begins
-//! it, once every other one has said that its disk is new too. So a disk that was lost is never taken for the beginning
-//! of a cluster as long as any other disk is there.
+//! A new disk belongs to no cluster. Its coordinator greets the others until one of them reports a
+//! cluster, then joins that cluster and receives the log from it. If none reports a cluster, the
+//! coordinator with the lowest ID creates one, after all others have confirmed that their disks are
+//! new too. A lost disk is therefore never mistaken for a new cluster while any other disk
+//! survives.
 
 use std::time::Duration;
 
@@ -16,15 +17,16 @@ use crate::members::{Member, Members};
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Which cluster to join, and who begins it if it is new.
+/// The cluster to join and, if this coordinator creates it, its initial voters.
 pub(crate) struct Found {
     pub(crate) cluster_id: String,
     pub(crate) founders: Option<Members>,
-    /// The level that the cluster's formats are at; of a new one the newest that all its founders know.
+    /// The cluster's format level. For a new cluster, the highest level that all initial voters
+    /// support.
     pub(crate) formats: i16,
 }
 
-/// Waits until the cluster is known.
+/// Waits until an existing cluster is found or this coordinator may create one.
 pub(crate) async fn find(
     world: &World,
     me: &Me,
@@ -47,7 +49,7 @@ pub(crate) async fn find(
                 let bits = (u128::from(world.random()) << 64) | u128::from(world.random());
                 let drawn = TopicId::new(bits.to_be_bytes()).to_string();
                 let cluster_id = beginning.cluster_id.clone().unwrap_or(drawn);
-                tracing::info!(cluster_id, members = founders.voters.len(), "a new cluster begins");
+                tracing::info!(cluster_id, members = founders.voters.len(), "creating a new cluster");
                 let formats = told.map(|it| it.formats_known).fold(formats::NEWEST, i16::min);
                 return Found { cluster_id, founders: Some(founders), formats };
             }
@@ -61,7 +63,7 @@ pub(crate) async fn find(
     }
 }
 
-/// The members of a new cluster, if this coordinator is to begin it now.
+/// The initial voters of a new cluster, or the reason why this coordinator cannot create it now.
 fn found(me: &Me, others: &[(u32, &String, Option<Greeted>)]) -> Result<Members, String> {
     let mut members = Members::default();
     let mut add = |disk, id, address: &str| {
@@ -71,7 +73,7 @@ fn found(me: &Me, others: &[(u32, &String, Option<Greeted>)]) -> Result<Members,
     add(me.disk.get(), me.id, &me.address);
     for (id, address, greeted) in others {
         let Some(greeted) = greeted else {
-            return Err(format!("coordinator {id} at {address} does not answer"));
+            return Err(format!("coordinator {id} at {address} does not respond"));
         };
         if greeted.id != *id {
             return Err(format!("{address} is coordinator {}, not {id}", greeted.id));
@@ -83,7 +85,7 @@ fn found(me: &Me, others: &[(u32, &String, Option<Greeted>)]) -> Result<Members,
             ));
         }
         if *id < me.id {
-            return Err(format!("coordinator {id} is to begin it"));
+            return Err(format!("coordinator {id} is responsible for creating it"));
         }
         add(greeted.disk, *id, address);
     }

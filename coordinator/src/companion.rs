@@ -1,4 +1,4 @@
-//! A coordinator in the process of a broker: `corelog dev` is a quorum of one and a broker.
+//! A coordinator embedded in a broker process. `corelog dev` runs one as a single-node quorum.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,23 +11,24 @@ use crate::config::{CoordinatorConfig, Quorum, StartError};
 use crate::known_quorum::KnownQuorum;
 use crate::run::{Event, serve};
 
-/// Memory that it keeps for reuse.
+/// Size of the embedded coordinator's buffer pool.
 const POOL_BYTES: usize = 4 << 20;
 
-/// A coordinator that runs beside the caller, on a thread of its own.
+/// A coordinator that runs in the caller's process, on its own thread.
 pub struct Companion {
     running: RunningShards<Result<(), StartError>>,
-    /// Where it listens.
+    /// The address that the coordinator listens on.
     pub address: SocketAddr,
-    /// Its cluster.
+    /// The ID of the coordinator's cluster.
     pub cluster_id: String,
 }
 
 impl Companion {
-    /// Starts it, and returns once it knows its cluster.
+    /// Starts the coordinator and blocks until it has joined or created its cluster.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// Fails if the thread cannot be started, the address cannot be bound, the data directory is
+    /// unusable, or the coordinator stops before joining.
     pub fn start(config: CoordinatorConfig) -> Result<Self, StartError> {
         let name = "coordinator".to_owned();
         let (io, pool_bytes) = (config.io, POOL_BYTES);
@@ -35,7 +36,7 @@ impl Companion {
         let (say, heard) = channel();
         let running = start_shards(&shards, move |context| {
             let (config, say) = (config.clone(), say.clone());
-            // Nobody hears what it says later.
+            // Later events are dropped, because the receiver is gone by then.
             async move { serve(context.world, config, move |event| drop(say.send(event))).await }
         });
         let running = running.map_err(StartError::Machine)?;
@@ -51,23 +52,25 @@ impl Companion {
         }
         let ended: Result<(), _> =
             running.join().map_err(StartError::Machine)?.into_iter().collect();
-        ended.and(Err(StartError::Failed("it was told to before it had begun".to_owned())))
+        ended.and(Err(StartError::Failed("shutdown was requested during startup".to_owned())))
     }
 
-    /// Tells it to stop, and waits until it has.
+    /// Stops the coordinator and waits for its thread to exit.
     ///
     /// # Errors
-    /// Why it had ended before, or could not end well.
+    /// Returns the error with which the coordinator had already failed, or which occurred during
+    /// shutdown.
     pub fn stop(self) -> Result<(), StartError> {
         self.running.stop();
         self.running.join().map_err(StartError::Machine)?.into_iter().collect()
     }
 }
 
-/// Whether the coordinator of a directory is of a cluster; for whoever must know before it runs.
+/// Whether the coordinator data directory `dir` already belongs to a cluster. Can be called before
+/// the coordinator starts.
 ///
 /// # Errors
-/// The disk failed.
+/// Fails if the ballot file cannot be read.
 pub fn has_cluster(dir: &Path) -> Result<bool, StartError> {
     let path = dir.join("ballot");
     let read = block_on(|world| async move { BallotFile::read(&world, &path).await });
@@ -79,10 +82,11 @@ pub fn has_cluster(dir: &Path) -> Result<bool, StartError> {
     })
 }
 
-/// The quorum that the coordinator of a directory knew last; nobody if it never ran.
+/// The last known quorum recorded in the coordinator data directory `dir`; empty if the coordinator
+/// has never run.
 ///
 /// # Errors
-/// The disk failed.
+/// Fails if the quorum file cannot be read.
 pub fn known_quorum(dir: &Path) -> Result<Quorum, StartError> {
     let there = dir.to_owned();
     let read = block_on(|world| async move { KnownQuorum::new(&world, &there).read().await });

@@ -1,4 +1,4 @@
-//! What a coordinator is told when it starts, and why it may not.
+//! Coordinator configuration and startup errors.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,59 +14,62 @@ use storage::Tuning;
 
 use crate::members::ADDRESS_BYTES_MAX;
 
-/// How a coordinator runs.
+/// The configuration of a coordinator.
 #[derive(Debug, Clone)]
 pub struct CoordinatorConfig {
-    /// Its number; the quorum names it.
+    /// The coordinator's ID, which must appear in `quorum`.
     pub id: u32,
-    /// Its data directory.
+    /// The data directory.
     pub dir: PathBuf,
-    /// Where brokers and other coordinators connect.
+    /// The address to listen on for brokers and other coordinators.
     pub listen: SocketAddr,
-    /// The coordinators that form the quorum when it begins, this one included, each with the `host:port` where the
-    /// others reach it. Later the quorum itself says who belongs to it, and these are addresses to ask first.
+    /// The initial voters, including this coordinator, each with its advertised `host:port`. Once
+    /// the cluster exists, the Raft log defines the membership and these serve only as bootstrap
+    /// addresses.
     pub quorum: Quorum,
-    /// Kafka's broker settings that count where nobody has set them on the cluster, such as `num.partitions`.
+    /// Defaults for Kafka broker settings, such as `num.partitions`, used unless the cluster
+    /// overrides them.
     pub settings: BTreeMap<String, String>,
-    /// How the kernel is asked for I/O; by default io_uring, or epoll where that is forbidden.
+    /// The I/O backend. Defaults to io_uring, or epoll where io_uring is not allowed.
     pub io: Option<Io>,
-    /// A broker that was silent for so long is fenced.
+    /// A broker that sends no heartbeat for this long is fenced.
     pub session_timeout: Duration,
-    /// A broker whose connection has ended is fenced if it does not come back within this time.
+    /// A broker whose connection has closed is fenced unless it reconnects within this time.
     pub reconnect_timeout: Duration,
-    /// How often leaderships go back to the preferred replicas, if `auto.leader.rebalance.enable` is on.
+    /// Interval between preferred leader elections, if `auto.leader.rebalance.enable` is set.
     pub balance_interval: Duration,
-    /// How often the quorum's clock ticks: a leader that was silent for 10 to 20 ticks is replaced.
+    /// The Raft tick interval. The election timeout is 10 to 20 ticks.
     pub tick: Duration,
-    /// How many partitions the cluster may have.
+    /// Maximum number of partitions in the cluster.
     pub partitions_max: usize,
-    /// Entries of the log after which a snapshot is taken.
+    /// Number of Raft log entries between snapshots.
     pub snapshot_entries: u64,
-    /// What the log's journal may grow to, in bytes.
+    /// Maximum size of the Raft log's journal, in bytes.
     pub journal_bytes: u64,
-    /// Sizes inside the storage.
+    /// Buffer and file sizes of the storage layer.
     pub tuning: Tuning,
-    /// Run on any file system, also on one that forgets (tmpfs).
+    /// Whether to allow non-durable file systems such as tmpfs.
     pub any_file_system: bool,
-    /// By what members know each other. Without it whoever connects is taken for one.
+    /// Mutual TLS configuration for cluster nodes. If `None`, every connection is trusted as a
+    /// cluster node.
     pub members: Option<Members>,
-    /// What the cluster begins with if this coordinator begins it, alone.
+    /// The initial state of the cluster, if this coordinator creates it as a single-node quorum.
     pub beginning: Beginning,
 }
 
-/// What a new cluster begins with.
+/// The initial state of a new cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Beginning {
-    /// Its id; without one it is drawn.
+    /// The cluster ID. A random ID is generated if this is `None`.
     pub cluster_id: Option<String>,
-    /// The version of the metadata that `records` lead to.
+    /// The metadata version after applying `records`.
     pub version: Offset,
-    /// What builds the metadata; nothing for an empty cluster.
+    /// The initial metadata records; empty for an empty cluster.
     pub records: Vec<Record>,
 }
 
 impl CoordinatorConfig {
-    /// A coordinator with everything at its default.
+    /// Creates a configuration with default values for all other fields.
     pub fn new(id: u32, dir: impl Into<PathBuf>, listen: SocketAddr, quorum: Quorum) -> Self {
         Self {
             id,
@@ -82,7 +85,8 @@ impl CoordinatorConfig {
             partitions_max: 200_000,
             snapshot_entries: 10_000,
             journal_bytes: 64 << 20,
-            // Decisions are small and few: what a start must write is, too.
+            // Metadata writes are small and rare, so small files suffice and keep startup writes
+            // low.
             tuning: Tuning {
                 ring_file_bytes: 2 << 20,
                 group_bytes: 256 << 10,
@@ -96,11 +100,11 @@ impl CoordinatorConfig {
     }
 }
 
-/// Coordinators by number, each with its `host:port`.
+/// A set of coordinators: a map from ID to `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Quorum(pub(crate) BTreeMap<u32, String>);
 
-/// A text that names no quorum.
+/// An error from parsing a quorum string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a valid quorum: {why}. Write 1@HOST:PORT,2@HOST:PORT,3@HOST:PORT")]
 pub struct InvalidQuorum {
@@ -109,46 +113,47 @@ pub struct InvalidQuorum {
 }
 
 impl Quorum {
-    /// A quorum of one, reached at this `host:port`.
+    /// A single-node quorum whose coordinator is at `address` (`host:port`).
     pub fn alone(id: u32, address: String) -> Self {
         Self(BTreeMap::from([(id, address)]))
     }
 
-    /// How many coordinators there are.
+    /// The number of coordinators.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it names nobody.
+    /// Whether the quorum has no coordinators.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Where a coordinator is reached, `host:port`.
+    /// The `host:port` of coordinator `id`, if it is in the quorum.
     pub fn address(&self, id: u32) -> Option<&str> {
         self.0.get(&id).map(String::as_str)
     }
 
-    /// Reads `1@host:port,2@host:port`.
+    /// Parses a quorum of the form `1@host:port,2@host:port`.
     ///
     /// # Errors
-    /// [`InvalidQuorum`] says what is wrong with it.
+    /// Fails if an entry is malformed, an ID or address is duplicated, or there are no or more than
+    /// 9 entries.
     pub fn parse(text: &str) -> Result<Self, InvalidQuorum> {
         let wrong = |why| InvalidQuorum { text: text.to_owned(), why };
         let mut members = BTreeMap::new();
         for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
             let (id, address) = parse_member(member).map_err(wrong)?;
             if members.values().any(|other| *other == address) {
-                return Err(wrong("an address is there twice"));
+                return Err(wrong("duplicate address"));
             }
             if members.insert(id, address).is_some() {
-                return Err(wrong("a number is there twice"));
+                return Err(wrong("duplicate coordinator ID"));
             }
         }
         match members.len() {
             0 => Err(wrong("it is empty")),
             1..=MEMBERS_MAX => Ok(Self(members)),
-            _ => Err(wrong("more than 9 coordinators only make it slower")),
+            _ => Err(wrong("more than 9 coordinators are not supported")),
         }
     }
 }
@@ -165,86 +170,86 @@ impl std::fmt::Display for Quorum {
     }
 }
 
-/// Reads `4@host:port`.
+/// Parses one entry of the form `4@host:port`.
 pub(crate) fn parse_member(text: &str) -> Result<(u32, String), &'static str> {
-    let (id, address) = text.split_once('@').ok_or("a member has no number")?;
+    let (id, address) = text.split_once('@').ok_or("an entry has no coordinator ID")?;
     let id = id.parse().ok().filter(|id| *id > 0 && *id < (1 << 30));
-    let id = id.ok_or("a member's number must be above 0")?;
+    let id = id.ok_or("a coordinator ID must be above 0")?;
     let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let port = port.and_then(|(_, port)| port.parse::<u16>().ok()).filter(|port| *port > 0);
     if port.is_none() || address.len() > ADDRESS_BYTES_MAX {
-        return Err("a member has no HOST:PORT");
+        return Err("an entry has no HOST:PORT");
     }
     Ok((id, address.to_owned()))
 }
 
-/// Why a coordinator does not run, or no longer.
+/// An error that prevents a coordinator from starting, or stops it.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The quorum does not name it.
+    /// The coordinator's ID is not in the configured quorum.
     #[error("coordinator {id} is not in the quorum {quorum}")]
     NotNamed {
-        /// Its number.
+        /// The coordinator's ID.
         id: u32,
         /// The quorum.
         quorum: String,
     },
-    /// Somebody else has the port, or the address is not this machine's.
+    /// The port is in use, or the address is not local.
     #[error("cannot listen on {address}: {error}")]
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system error.
         error: io::Error,
     },
     /// Another process uses the directory.
     #[error("{} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// The directory is another coordinator's.
+    /// The directory belongs to a different coordinator.
     #[error("{} is the directory of coordinator {found}, not of {id}", dir.display())]
     WrongOwner {
         /// The directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The ID of the coordinator that owns the directory.
         found: u32,
-        /// Who wants it.
+        /// The ID of this coordinator.
         id: u32,
     },
-    /// Something that only this disk had is damaged.
+    /// Data is damaged, and no other coordinator has a copy.
     #[error("{}: {what}. No other coordinator has its data: restore the directory", dir.display())]
     Damaged {
         /// The directory.
         dir: PathBuf,
-        /// What is damaged.
+        /// A description of the damage.
         what: String,
     },
-    /// The file system does not keep what is written.
-    #[error("{} is on {kind}, which keeps nothing through a restart", dir.display())]
+    /// The directory is on a non-durable file system.
+    #[error("{} is on {kind}, which does not keep data across a restart", dir.display())]
     FileSystem {
         /// The directory.
         dir: PathBuf,
         /// The file system.
         kind: &'static str,
     },
-    /// The disk failed.
+    /// An I/O error in the data directory.
     #[error("{}: {error}", dir.display())]
     Disk {
         /// The directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The operating system error.
         error: io::Error,
     },
-    /// The storage cannot use the directory.
+    /// The storage layer cannot open the directory.
     #[error("{0}")]
     Storage(String),
-    /// The cluster has agreed on formats that this program does not know.
+    /// The cluster's format level is newer than this release supports.
     #[error("the cluster's {0}")]
     Formats(String),
-    /// The machine is unfit.
-    #[error("this machine cannot run it: {0}")]
+    /// The runtime cannot be started on this machine.
+    #[error("cannot start the runtime on this machine: {0}")]
     Machine(io::Error),
-    /// It ran, and cannot go on.
-    #[error("the coordinator stops: {0}")]
+    /// The coordinator failed while running.
+    #[error("the coordinator stopped: {0}")]
     Failed(String),
 }
 

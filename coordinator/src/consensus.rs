@@ -1,8 +1,9 @@
-//! Agreement on one log: Raft, as the `raft` crate has it, behind a face of our own.
+//! Raft consensus: a wrapper around the `raft` crate.
 //!
-//! Pure: messages, ticks and requests go in, [`Effects`] come out, and nothing here waits, reads a clock or touches a disk.
-//! The caller carries the effects out in the order that they state: what is `to_send` may go at once, what is
-//! `to_send_after` only when ballot and entries are on disk. Nobody outside this module names the library.
+//! This is a pure state machine. Messages, ticks and proposals go in and [`Effects`] come out; it
+//! never blocks, reads a clock or does I/O. The caller must respect their order: `to_send` may be
+//! sent immediately, but `to_send_after` only once the ballot and the entries are durable. No other
+//! module refers to the `raft` crate.
 
 mod message;
 mod raft_storage;
@@ -19,61 +20,62 @@ use self::raft_storage::RaftStorage;
 use crate::members::Change;
 use crate::raft_log::{Entry, Recovered};
 
-/// Ticks without a word from the leader after which a member stands for election, at the least; twice as many at most.
+/// Minimum election timeout in ticks. The actual timeout is randomized up to twice this value.
 const ELECTION_TICKS: usize = 10;
-/// Ticks between two words of the leader.
+/// The leader's heartbeat interval in ticks.
 const HEARTBEAT_TICKS: usize = 2;
-/// Entries of one message, in bytes; a single larger one goes alone.
+/// Maximum bytes of entries per message. A larger entry is sent in a message of its own.
 const MESSAGE_BYTES: u64 = 1 << 20;
 const IN_FLIGHT_MAX: usize = 64;
-/// Ticks after which a snapshot that nobody has confirmed is offered again.
+/// Ticks after which an unacknowledged snapshot is sent again.
 const SNAPSHOT_TICKS: u32 = 100;
 
-/// A member's part in the agreement.
+/// One node's Raft state machine.
 pub(crate) struct Consensus {
     node: RawNode<RaftStorage>,
     storage: RaftStorage,
-    /// Draws election timeouts, so that a seed repeats them.
+    /// Random state for election timeouts, so that a seed reproduces them.
     dice: u64,
-    /// A snapshot that is not on disk yet. Until it is, the library must not be asked anything: it would look for the
-    /// entries that the snapshot has replaced.
+    /// A `Ready` whose snapshot is not durable yet. Until it is, the `raft` crate must not be
+    /// driven: it would read entries that the snapshot has replaced.
     held: Option<Ready>,
-    /// For how many ticks a member was waited for that is being sent a snapshot.
+    /// For each follower that is being sent a snapshot, the ticks spent waiting so far.
     snapshots: BTreeMap<u64, u32>,
 }
 
-/// What must happen next.
+/// The actions that Raft requires of the caller; corresponds to a `Ready`.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
-    /// To be handed to [`Consensus::persisted`].
+    /// The number to pass to [`Consensus::persisted`] once these effects are durable.
     pub(crate) number: u64,
-    /// May leave at once.
+    /// Messages that may be sent immediately.
     pub(crate) to_send: Vec<Message>,
-    /// A snapshot that takes the place of everything before, by its last entry's index and term.
+    /// The last index and term of a snapshot that replaces the whole log.
     pub(crate) installed: Option<(u64, u64)>,
     /// Term and vote, if they have changed.
     pub(crate) ballot: Option<(u64, u64)>,
-    /// To be written, in order.
+    /// Entries to append, in order.
     pub(crate) entries: Vec<Entry>,
-    /// Up to where the log is committed.
+    /// The commit index.
     pub(crate) commit: u64,
-    /// May leave only when everything above is on disk.
+    /// Messages that may be sent only after the snapshot, ballot and entries are durable.
     pub(crate) to_send_after: Vec<Message>,
-    /// To be applied, in order.
+    /// Committed entries to apply, in order.
     pub(crate) committed: Vec<Entry>,
 }
 
-/// How far a member is, as the leader knows it.
+/// A node's replication progress, as tracked by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) disk: u64,
     pub(crate) voter: bool,
-    /// Up to where its disk has the log.
+    /// The match index: the last entry known to be durable on that node.
     pub(crate) matched: u64,
 }
 
 impl Consensus {
-    /// Goes on from what a disk says; `None` for a disk that has no log yet, and waits to be given one.
+    /// Restores Raft from durable state. `recovered` is `None` for a disk without a log, which
+    /// waits for the leader's snapshot.
     pub(crate) fn new(
         disk: u64,
         (term, vote): (u64, u64),
@@ -102,7 +104,8 @@ impl Consensus {
         Ok(consensus)
     }
 
-    /// The library draws election timeouts by itself, and not from our seed: overwritten whenever one begins.
+    /// Overrides each new election timeout with a seeded one, because the `raft` crate uses its own
+    /// random source.
     fn draw_timeout(&mut self) {
         if self.node.raft.election_elapsed == 0 {
             self.dice = self.dice.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -113,25 +116,25 @@ impl Consensus {
         }
     }
 
-    /// Takes in a message from another member. False if its sender knows of entries that were on this disk and are not
-    /// there: then it must not go on.
+    /// Processes a message from another node. Returns false if the message shows that this disk has
+    /// lost entries that it had acknowledged; the node must then stop.
     pub(crate) fn step(&mut self, message: Message) -> bool {
         if message.to() != self.disk() || self.held.is_some() {
-            tracing::debug!(?message, "a message for another disk, or too early");
+            tracing::debug!(?message, "dropped a Raft message: wrong disk ID or snapshot install pending");
             return true;
         }
         if message.is_beyond(self.node.raft.raft_log.last_index()) {
             return false;
         }
-        // What the library refuses is from a member that is none any more, or older than what is known.
+        // The `raft` crate only rejects stale messages and messages from removed nodes.
         if let Err(error) = self.node.step(message.into_inner()) {
-            tracing::debug!(%error, "a message is ignored");
+            tracing::debug!(%error, "ignored a Raft message");
         }
         self.draw_timeout();
         true
     }
 
-    /// Time passes.
+    /// Advances the Raft clock by one tick.
     pub(crate) fn tick(&mut self) {
         if self.held.is_some() {
             return;
@@ -141,7 +144,8 @@ impl Consensus {
         self.repeat_snapshots();
     }
 
-    /// A snapshot that never arrived is offered again: nothing else would be sent to that member.
+    /// Resends snapshots that were never acknowledged. Otherwise replication to that follower would
+    /// stay paused.
     fn repeat_snapshots(&mut self) {
         let waiting: Vec<u64> = match self.node.raft.state {
             StateRole::Leader => {
@@ -163,18 +167,18 @@ impl Consensus {
         }
     }
 
-    /// Stands for election without waiting for anybody's silence: for a member that is the only one.
+    /// Starts an election without waiting for the election timeout. Used by a sole voter.
     pub(crate) fn campaign(&mut self) {
-        // Where that is not possible yet, the clock will have it.
+        // If campaigning is not possible yet, the election timeout will trigger it later.
         if let Err(error) = self.node.campaign() {
-            tracing::debug!(%error, "no election yet");
+            tracing::debug!(%error, "cannot start an election yet");
         }
         self.draw_timeout();
     }
 
-    /// Appends a decision; its index and term, or `None` if this member does not lead.
+    /// Proposes an entry. Returns its index and term, or `None` if this node is not the leader.
     pub(crate) fn propose(&mut self, data: Vec<u8>) -> Option<(u64, u64)> {
-        // The library would hand it on to the leader.
+        // The `raft` crate would forward the proposal to the leader.
         if !self.leads() {
             return None;
         }
@@ -184,7 +188,8 @@ impl Consensus {
         Some((raft.raft_log.last_index(), raft.term))
     }
 
-    /// Proposes a change of members, if this member leads and no other change is under way.
+    /// Proposes a membership change. Returns false if this node is not the leader or another change
+    /// is pending.
     pub(crate) fn propose_change(&mut self, change: &Change) -> bool {
         if !self.leads() || self.node.raft.has_pending_conf() {
             return false;
@@ -192,20 +197,21 @@ impl Consensus {
         self.node.propose_conf_change(change.encode(), library_change(change)).is_ok()
     }
 
-    /// Puts a committed change of members into effect; who votes and who listens from now on.
+    /// Applies a committed membership change and returns the new voters and learners.
     pub(crate) fn apply_change(&mut self, change: &Change) -> Option<(Vec<u64>, Vec<u64>)> {
         let state = self.node.apply_conf_change(&library_change(change)).ok()?;
         self.draw_timeout();
         Some((state.voters, state.learners))
     }
 
-    /// Hands leadership to another voter, as far as it is ready.
+    /// Starts a leadership transfer to another voter, which completes once that voter has caught
+    /// up.
     pub(crate) fn transfer(&mut self, disk: u64) {
         self.node.transfer_leader(disk);
         self.draw_timeout();
     }
 
-    /// What must happen next, if anything; to be asked again until nothing must.
+    /// Returns the next effects, if any. Call repeatedly until it returns `None`.
     pub(crate) fn effects(&mut self) -> Option<Effects> {
         if self.held.is_some() || !self.node.has_ready() {
             return None;
@@ -236,14 +242,14 @@ impl Consensus {
         Some(effects)
     }
 
-    /// The effects of this number, and all before it, are on disk.
+    /// Reports that the effects with this number, and all earlier ones, are durable.
     pub(crate) fn persisted(&mut self, number: u64) {
         let Some(ready) = self.held.take() else {
             self.node.on_persist_ready(number);
             return self.draw_timeout();
         };
         if ready.number() != number {
-            // An earlier one: the snapshot's will speak for it.
+            // This is an earlier `Ready`; persisting the snapshot's `Ready` will cover it.
             self.held = Some(ready);
             return;
         }
@@ -254,12 +260,13 @@ impl Consensus {
         self.draw_timeout();
     }
 
-    /// Everything up to `index` has been applied.
+    /// Reports that all entries up to `index` have been applied.
     pub(crate) fn applied(&mut self, index: u64) {
         self.node.advance_apply_to(index);
     }
 
-    /// Offers this snapshot from now on to members that are far behind, and forgets entries up to `forget`.
+    /// Sets the snapshot that is sent to lagging followers, and compacts the in-memory log up to
+    /// `compact_to`.
     pub(crate) fn offer_snapshot(
         &mut self,
         (index, term): (u64, u64),
@@ -270,42 +277,42 @@ impl Consensus {
         self.storage.forget(forget);
     }
 
-    /// Whether a member needs a newer snapshot than is there. Told once.
+    /// Whether a follower needs a newer snapshot than the current one. Clears the flag.
     pub(crate) fn take_snapshot_wanted(&mut self) -> bool {
         self.storage.take_wanted()
     }
 
-    /// The id under which this member is known.
+    /// This node's Raft ID, which is its disk ID.
     pub(crate) fn disk(&self) -> u64 {
         self.node.raft.id
     }
 
-    /// Whether this member leads.
+    /// Whether this node is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Who leads, as far as this member knows.
+    /// The current leader's disk ID, if known.
     pub(crate) fn leader(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|id| *id != 0)
     }
 
-    /// The newest term it has seen.
+    /// The current term.
     pub(crate) fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// Up to where the log is committed.
+    /// The commit index.
     pub(crate) fn commit(&self) -> u64 {
         self.node.raft.raft_log.committed
     }
 
-    /// The last entry there is, committed or not.
+    /// The index of the last entry, whether committed or not.
     pub(crate) fn last_index(&self) -> u64 {
         self.node.raft.raft_log.last_index()
     }
 
-    /// How far each member is; only the leader knows.
+    /// The replication progress of each node. Meaningful only on the leader.
     pub(crate) fn progress(&self) -> Vec<Progress> {
         let voters = self.node.raft.prs().conf().voters();
         let progress = |(disk, it): (&u64, &raft::Progress)| Progress {
@@ -322,7 +329,8 @@ impl Consensus {
 fn library_change(change: &Change) -> ConfChange {
     let (kind, disk) = match change {
         Change::Listen { disk, .. } => (ConfChangeType::AddLearnerNode, disk),
-        // Who votes already goes on: what is new stands beside it.
+        // `AddNode` is a no-op for an existing voter; the new address travels in the entry's
+        // context.
         Change::Vote { disk } | Change::Move { disk, .. } => (ConfChangeType::AddNode, disk),
         Change::Remove { disk } => (ConfChangeType::RemoveNode, disk),
     };

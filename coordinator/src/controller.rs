@@ -1,7 +1,8 @@
-//! The active controller: decides requests one at a time, and watches over the brokers.
+//! The active controller: processes metadata commands one at a time and tracks broker liveness.
 //!
-//! It is whoever leads the quorum, once it has applied everything that was decided before it. What it remembers of the
-//! brokers is in memory only: a new controller begins with full patience for each of them.
+//! The Raft leader becomes the controller once it has applied all entries of earlier terms. Broker
+//! sessions are kept in memory only, so a new controller grants every broker a full session
+//! timeout.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,62 +23,63 @@ use crate::node::{Awaited, Node};
 use crate::rules::{Controller as Rules, Decision};
 use crate::state::decision;
 
-/// How long the watch over the brokers sleeps at most.
+/// Maximum interval between checks of the broker sessions.
 const WATCH_EVERY: Duration = Duration::from_millis(100);
-/// Bytes of records in one entry. Only changes of a whole broker's partitions are ever larger, and of those every
-/// beginning is sound by itself.
+/// Maximum bytes of records per Raft entry. Only changes to all partitions of a broker exceed this,
+/// and any prefix of those is valid on its own.
 const ENTRY_BYTES: usize = 8 << 20;
 
-/// The part of a node that decides, while it leads.
+/// The component that processes metadata commands while this node is the leader.
 pub(crate) struct Controller {
     pub(crate) node: Rc<Node>,
     rules: Rules,
-    /// One decision at a time: each is made on the image that the one before left.
+    /// Serializes commands, so that each one sees the image left by the previous one.
     turn: Semaphore,
-    /// The term in which the sessions were begun, and when.
+    /// The term that the sessions belong to, and when this node became controller in it.
     leadership: Cell<(u64, Nanos)>,
     pub(crate) sessions: RefCell<BTreeMap<BrokerId, Session>>,
-    /// A session changed in a way that asks for a decision.
+    /// Notified when a session change requires a broker state change.
     wake: Notify,
     session_timeout: Duration,
     reconnect_timeout: Duration,
     balance_interval: Duration,
 }
 
-/// What is known of a broker beside what is decided.
+/// A broker's session: state that is not stored in the metadata log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Session {
-    /// Until when it may be silent.
+    /// When the session expires without another heartbeat.
     pub(crate) until: Nanos,
-    /// The connection it was last heard on.
+    /// The connection on which the last heartbeat arrived.
     connection: u64,
-    /// What it is to become, for which registration.
+    /// A pending state transition: the broker epoch and the target state.
     wants: Option<(i64, BrokerState)>,
-    /// The newest level of formats that it knows.
+    /// The highest format level that the broker supports.
     pub(crate) formats_known: i16,
 }
 
-/// A broker's sign of life.
+/// A broker heartbeat.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Beat {
     pub(crate) broker: BrokerId,
     pub(crate) epoch: i64,
     pub(crate) version: i64,
     pub(crate) leaving: bool,
-    /// The connection it came on.
+    /// The connection on which the heartbeat arrived.
     pub(crate) connection: u64,
-    /// The newest level of formats that the broker knows.
+    /// The highest format level that the broker supports.
     pub(crate) formats_known: i16,
 }
 
-/// Why there is no answer.
+/// The reason that the controller could not process a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoAnswer {
-    /// This coordinator is not the controller, or ceased to be: whether the request was fulfilled is not known then.
+    /// This coordinator is not the controller, or lost leadership, in which case the command's
+    /// outcome is unknown.
     NotController,
-    /// The registration that is meant is not the newest.
+    /// The request's broker epoch is not the current one.
     StaleEpoch,
-    /// The cluster's formats would have to be at this level.
+    /// The command requires the cluster to be at this format level.
     NeedsFormats(i16),
 }
 
@@ -101,7 +103,8 @@ impl Controller {
         }
     }
 
-    /// Decides a request. The reply holds for whoever has applied every record below the version beside it.
+    /// Executes a command. Returns the reply and the metadata version at which its effects are
+    /// visible.
     pub(crate) async fn decide(&self, command: Command) -> Result<(Reply, Offset), NoAnswer> {
         let _turn = self.turn.acquire(1).await;
         let node = &self.node;
@@ -127,7 +130,8 @@ impl Controller {
         {
             return Ok((Reply::UpdatedFeatures(Err(refusal)), image.version()));
         }
-        // Whoever is at the level of now could not read it, and would stop for good.
+        // Nodes that support only the current level could not read these records and would stop
+        // permanently.
         let needed = records.iter().map(Record::formats).max();
         if needed.is_some_and(|level| level > image.formats()) {
             return Err(NoAnswer::NeedsFormats(needed.unwrap_or_default()));
@@ -139,8 +143,9 @@ impl Controller {
         Ok((reply, version))
     }
 
-    /// The rules refuse another directory while a broker serves. One that has registered and does not serve yet lives as
-    /// well, but only its heartbeats say so.
+    /// Rejects a registration from a different directory while a broker with the same ID has a live
+    /// session. `Rules` covers only serving brokers; one that is registered but still fenced is
+    /// visible only through its heartbeats.
     fn check_newcomer(&self, image: &Image, request: &BrokerRecord) -> Result<(), Refusal> {
         let known = image.broker(request.broker).filter(|it| it.directory != request.directory);
         let sessions = self.sessions.borrow();
@@ -152,8 +157,8 @@ impl Controller {
         Ok(())
     }
 
-    /// How to fence the only broker there is, whose number another directory wants. As long as nobody did it may be silent,
-    /// for nobody could take over.
+    /// The command that fences an expired broker whose ID is being registered from a different
+    /// directory. A sole broker is otherwise never fenced, because no other broker could take over.
     fn silent_namesake(&self, image: &Image, command: &Command) -> Option<Command> {
         let Command::RegisterBroker(Registration { broker: newcomer, .. }) = command else {
             return None;
@@ -169,8 +174,8 @@ impl Controller {
         })
     }
 
-    /// Waits until everything in the log is applied. Whoever waited for the decision before may have lost patience, but
-    /// the next one must not be made without it.
+    /// Waits until the whole log has been applied. The previous command may have timed out after
+    /// being proposed, and the next one must see its effects.
     async fn settle(&self) -> Result<(), NoAnswer> {
         let node = &self.node;
         loop {
@@ -183,11 +188,11 @@ impl Controller {
         }
     }
 
-    /// Appends records as one entry and waits until it is applied.
+    /// Proposes `records` as one entry and waits until it is applied.
     async fn commit(&self, records: &[Record]) -> Result<(), NoAnswer> {
         let node = &self.node;
         let bytes = decision(records, node.world.wall_ms());
-        let bytes = bytes.expect("records that were decided are some, and fit a batch");
+        let bytes = bytes.expect("the records are non-empty and fit in one batch");
         let (index, term) = {
             let mut consensus = node.consensus.borrow_mut();
             consensus.propose(bytes).ok_or(NoAnswer::NotController)?
@@ -199,7 +204,7 @@ impl Controller {
             match node.awaited.get().and_then(|awaited| awaited.outcome) {
                 Some(true) => return Ok(()),
                 Some(false) => return Err(NoAnswer::NotController),
-                // Another leader may still commit it; nobody waits for that.
+                // A new leader may still commit the entry; do not wait for that.
                 None if node.term_led() != Some(term) => {
                     node.awaited.set(None);
                     return Err(NoAnswer::NotController);
@@ -209,7 +214,8 @@ impl Controller {
         }
     }
 
-    /// The term and the time since which this coordinator is the controller. Sessions begin anew with each term.
+    /// The time at which this coordinator became the controller, or `None` if it is not. Clears the
+    /// sessions when the term changes.
     fn led_since(&self) -> Option<Nanos> {
         let term = self.node.term_led()?;
         if self.leadership.get().0 != term {
@@ -220,13 +226,15 @@ impl Controller {
         Some(self.leadership.get().1)
     }
 
-    /// Takes in a sign of life; what the broker may do, and the version that is committed.
+    /// Handles a heartbeat. Returns the broker's state, the current term and the committed metadata
+    /// version.
     pub(crate) fn beat(&self, beat: Beat) -> Result<(BrokerState, u64, Offset), NoAnswer> {
         self.led_since().ok_or(NoAnswer::NotController)?;
         let state = self.node.state.borrow();
         let known = state.image.broker(beat.broker).filter(|it| it.epoch == beat.epoch);
         let known = known.ok_or(NoAnswer::StaleEpoch)?;
-        // It serves once it knows that it is registered, and so everything that was decided before; and at which level.
+        // Unfence the broker once it has caught up to its own registration and to the current
+        // format level.
         let ready = beat.version >= known.epoch.max(state.formats_since.get());
         let wants = match known.state {
             BrokerState::Fenced if ready && !beat.leaving => Some(BrokerState::Serving),
@@ -246,7 +254,7 @@ impl Controller {
         Ok((known.state, self.leadership.get().0, state.image.version()))
     }
 
-    /// A connection has ended. A broker that was heard on it last has less time to come back.
+    /// Shortens the session of any broker whose last heartbeat arrived on this closed connection.
     pub(crate) fn disconnected(&self, connection: u64) {
         let soon = self.node.world.now() + self.reconnect_timeout;
         for session in self.sessions.borrow_mut().values_mut() {
@@ -256,10 +264,11 @@ impl Controller {
         }
     }
 
-    /// Fences brokers that are silent, lets others serve, and keeps leaderships balanced; until the node stops.
+    /// Fences expired brokers, unfences ready ones and runs preferred leader elections, until the
+    /// node stops.
     pub(crate) async fn watch(self: Rc<Self>) {
         let Ok(_pass) = self.node.gate.enter() else { return };
-        // Also in the middle of a decision: without the others it would never be made.
+        // Cancel even during a command, which could never commit without the other nodes.
         or(self.node.gate.closing(), self.rule()).await;
     }
 
@@ -275,7 +284,7 @@ impl Controller {
             for (broker, epoch, state) in self.due(since) {
                 let told = self.decide(Command::SetBrokerState { broker, epoch, state }).await;
                 if told.is_ok() {
-                    tracing::info!(%broker, epoch, ?state, "a broker's state has changed");
+                    tracing::info!(%broker, epoch, ?state, "broker state changed");
                 }
             }
             if world.now().since(balanced) >= self.balance_interval {
@@ -285,12 +294,12 @@ impl Controller {
         }
     }
 
-    /// Brokers whose state is to change now.
+    /// The brokers whose state must change now, with their epochs and new states.
     fn due(&self, since: Nanos) -> Vec<(BrokerId, i64, BrokerState)> {
         let now = self.node.world.now();
         let mut sessions = self.sessions.borrow_mut();
         let state = self.node.state.borrow();
-        // Nobody could take over from a broker that is the only one.
+        // A sole broker is not fenced, because no other broker could take over.
         let is_alone = state.image.brokers().nth(1).is_none();
         let due = state.image.brokers().filter_map(|broker| {
             let session = sessions.get_mut(&broker.broker);
@@ -314,12 +323,12 @@ impl Controller {
             && let moved = results.iter().filter(|(_, result)| result.is_ok()).count()
             && moved > 0
         {
-            tracing::info!(moved, "leaderships went back to the preferred replicas");
+            tracing::info!(moved, "moved leadership back to the preferred replicas");
         }
     }
 }
 
-/// Cuts records into entries.
+/// Splits records into chunks that each fit one Raft entry.
 fn entries(records: &[Record]) -> Vec<&[Record]> {
     let (mut entries, mut start, mut bytes) = (Vec::new(), 0, 0);
     for (place, record) in records.iter().enumerate() {

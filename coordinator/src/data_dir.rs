@@ -1,15 +1,16 @@
-//! The data directory: whose it is, whether it can be trusted, and what it says.
+//! A coordinator's data directory: ownership, integrity checks and recovery.
 //!
 //! ```text
 //! <dir>/lock                held while the process runs
-//! <dir>/ballot              which disk this is, its term and vote (`ballot.rs`)
-//! <dir>/log/                a storage directory with the consensus' log (`raft_log.rs`)
-//! <dir>/snapshots/<index>   (`snapshot.rs`)
-//! <dir>/quorum              who belonged to the quorum last (`known_quorum.rs`)
-//! <dir>/damaged-<disk>/     all of that, as it was when something in it was found lost
+//! <dir>/ballot              disk ID, term and vote (`ballot.rs`)
+//! <dir>/log/                a storage directory with the Raft log (`raft_log.rs`)
+//! <dir>/snapshots/<index>   snapshots (`snapshot.rs`)
+//! <dir>/quorum              the last known quorum (`known_quorum.rs`)
+//! <dir>/damaged-<disk>/     the previous contents, set aside after data loss
 //! ```
-//! A disk that may have lost something it told others must not go on as who it was. What is there is set aside, and the
-//! coordinator begins anew as another disk, which the others fill. Alone it cannot, and does not start.
+//! A disk that may have lost acknowledged state must not keep its Raft identity. Its contents are
+//! set aside, and the coordinator starts with a new disk ID and recovers from the other nodes. In a
+//! single-node quorum that is impossible, so it fails to start.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,12 +28,12 @@ use crate::members::Members;
 use crate::raft_log::{Line, RaftLog, RaftLogError, Recovered};
 use crate::snapshot::{self, Snapshots};
 
-/// Memory for the log's newest part, which is in the consensus' memory as well.
+/// Size of the storage cache for the log tail, which Raft also keeps in memory.
 const CACHE_BYTES: u64 = 16 << 20;
-/// What one decision may take on its way to the disk.
+/// Memory budget for one entry while it is being written.
 const REQUEST_BYTES: u64 = 32 << 20;
 
-/// The directory, held.
+/// A locked data directory.
 pub(crate) struct Directory {
     world: World,
     config: CoordinatorConfig,
@@ -40,24 +41,24 @@ pub(crate) struct Directory {
     _lock: DirectoryLock,
 }
 
-/// Everything on the disk, open.
+/// The open files and recovered state of a data directory.
 pub(crate) struct Opened {
     pub(crate) ballots: BallotFile,
     pub(crate) ballot: Ballot,
     pub(crate) store: Store,
     pub(crate) raft_log: RaftLog,
     pub(crate) snapshots: Snapshots,
-    /// `None` for a disk that the others have not filled yet.
+    /// `None` if the disk has not received a snapshot from the leader yet.
     pub(crate) recovered: Option<Recovered>,
     pub(crate) data_dir: DataDir,
     pub(crate) known_quorum: KnownQuorum,
 }
 
-/// Why the log did not open.
+/// The reason that the log could not be opened.
 enum NotOpened {
-    /// Something that was told to others may be lost.
+    /// State that was acknowledged to other nodes may be lost.
     Damaged(String),
-    /// Nothing that another disk would cure.
+    /// An error that starting over with a new disk ID would not fix.
     Start(StartError),
 }
 
@@ -68,7 +69,7 @@ impl From<StartError> for NotOpened {
 }
 
 impl Directory {
-    /// Takes the directory, making it if there is none.
+    /// Locks the directory, creating it if necessary, and reads its ballot.
     pub(crate) async fn take(
         world: &World,
         config: &CoordinatorConfig,
@@ -84,7 +85,7 @@ impl Directory {
             io::ErrorKind::WouldBlock => StartError::Locked(dir.clone()),
             _ => failed(error),
         })?;
-        // Before anything is changed, or anybody is told that this coordinator is there.
+        // Check the format before modifying anything or contacting other nodes.
         if let Err(error @ (OpenError::Version(_) | OpenError::Formats(_))) =
             Manifest::read(world, &dir.join("log")).await
         {
@@ -124,7 +125,7 @@ impl Directory {
         }
     }
 
-    /// The coordinators that the command line names, and those that this one knew last.
+    /// The configured coordinators plus those of the last known quorum.
     pub(crate) fn quorum(&self) -> &Quorum {
         &self.config.quorum
     }
@@ -141,24 +142,25 @@ impl Directory {
         self.world.disk().exists(self.path(name)).await.map_err(|error| self.failed(error))
     }
 
-    /// Begins as a disk that nobody knows. Its cluster stays what it was.
+    /// Assigns a new random disk ID. The cluster ID is kept in memory.
     async fn draw_disk(&mut self) -> Result<(), StartError> {
         let cluster_id = std::mem::take(&mut self.ballot.cluster_id);
         let disk = self.world.random().max(1);
         self.ballot = Ballot { disk, id: self.config.id, cluster_id, term: 0, vote: 0 };
-        // As long as there is no log, the directory does not say that it is of a cluster.
+        // Do not store the cluster ID until the log exists.
         let blank = Ballot { cluster_id: String::new(), ..self.ballot.clone() };
         let written = BallotFile::create(&self.world, &self.path("ballot"), &blank).await;
         written.map_err(|error| self.failed(error))
     }
 
-    /// Keeps what is there for a person to look at, and begins anew.
+    /// Moves the current contents aside for an operator to inspect, and starts over with a new disk
+    /// ID.
     async fn set_aside(&mut self, why: &str) -> Result<(), StartError> {
         let (dir, what) = (self.config.dir.clone(), why.to_owned());
         if self.config.quorum.0.len() == 1 {
             return Err(StartError::Damaged { dir, what });
         }
-        // A number that no directory of an earlier time has.
+        // A random suffix avoids collisions with earlier `damaged-` directories.
         let aside = self.path(&format!("damaged-{:016x}", self.world.random()));
         tracing::error!(
             dir = %dir.display(),
@@ -166,7 +168,8 @@ impl Directory {
             "{why}: this coordinator starts empty and recovers from the others"
         );
         self.world.disk().create_dir_all(&aside).await.map_err(|error| self.failed(error))?;
-        // The ballot goes last: until then the next start finds the same damage and goes on here.
+        // Move the ballot last, so that after a crash the next start detects the same damage and
+        // resumes here.
         for name in ["snapshots", "log", "ballot"] {
             if self.exists(name).await? {
                 let moved = self.world.disk().rename(self.path(name), aside.join(name)).await;
@@ -180,7 +183,8 @@ impl Directory {
         self.draw_disk().await
     }
 
-    /// Has the next start set everything aside: the disk has forgotten something and does not know what.
+    /// Removes the ballot so that the next start sets everything aside. Used when the disk has
+    /// silently lost data.
     pub(crate) async fn distrust(self) -> Result<(), StartError> {
         let removed = self.world.disk().remove_file(self.path("ballot")).await;
         removed.map_err(|error| self.failed(error))?;
@@ -188,14 +192,14 @@ impl Directory {
         synced.map_err(|error| self.failed(error))
     }
 
-    /// Makes the directory one of `cluster_id`. Who begins the cluster names its founders, and the level of formats that all
-    /// of them know.
+    /// Initializes the directory for `cluster_id`. When creating the cluster, `founders` gives the
+    /// initial voters and the highest format level that all of them support.
     pub(crate) async fn join(
         &mut self,
         cluster_id: &str,
         founders: Option<(Members, i16)>,
     ) -> Result<Opened, StartError> {
-        // Of an attempt that did not get as far as to tell anybody.
+        // Remove leftovers of an earlier attempt, which were never exposed to other nodes.
         for name in ["log", "snapshots"] {
             if self.exists(name).await? {
                 let removed = self.world.disk().remove_dir_all(self.path(name)).await;
@@ -213,7 +217,8 @@ impl Directory {
             let Beginning { version, records, .. } = &self.config.beginning;
             let begun = Image::restore(*version, records);
             let mut image = begun.map_err(|error| self.damaged(error))?;
-            // A cluster that is older than its coordinators has members with a way back.
+            // Only an empty cluster starts at the new level. An existing one keeps its level so
+            // that its nodes can still be downgraded.
             if image == Image::new() && formats > image.formats() {
                 let raised = Record::FeatureLevel { name: FORMATS.to_owned(), level: formats };
                 image.apply(&raised).map_err(|error| self.damaged(error))?;
@@ -226,7 +231,7 @@ impl Directory {
             opened.raft_log.append(&[base]).await.map_err(|error| self.damaged(error))?;
             opened.recovered = Some(Recovered { snapshot, entries: Vec::new(), commit: 1 });
         }
-        // From here on the directory says that it is of the cluster, and must have all of the above.
+        // Writing the cluster ID commits the join, so everything above must already be durable.
         let path = self.path("ballot");
         let written = BallotFile::create(&self.world, &path, &self.ballot).await;
         written.map_err(|error| self.failed(error))?;
@@ -235,12 +240,13 @@ impl Directory {
         Ok(opened)
     }
 
-    #[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+    #[expect(clippy::needless_pass_by_value, reason = "the signature that map_err expects")]
     fn damaged(&self, what: impl ToString) -> StartError {
         StartError::Damaged { dir: self.config.dir.clone(), what: what.to_string() }
     }
 
-    /// Opens a directory that is of a cluster. If it has lost something, it is another disk afterwards.
+    /// Opens a directory that belongs to a cluster. If it has lost data, it is set aside and gets a
+    /// new disk ID.
     pub(crate) async fn open(&mut self) -> Result<Opened, StartError> {
         match self.open_begun().await {
             Ok(opened) => Ok(opened),
@@ -264,14 +270,14 @@ impl Directory {
         }
     }
 
-    /// Opens the log; `new` says that there is none yet.
+    /// Opens the log, creating it if `new` is set.
     async fn open_log(&self, new: bool) -> Result<Opened, NotOpened> {
         let (world, dir) = (&self.world, self.path("log"));
         let failed = |error| NotOpened::Start(self.failed(error));
         let number = i32::try_from(self.config.id).ok().and_then(BrokerId::new);
         let identity = Identity {
             cluster: self.ballot.cluster_id.clone(),
-            broker: number.expect("a quorum's numbers are below 2^30"),
+            broker: number.expect("coordinator IDs are below 2^30"),
         };
         let data_dir = DataDir::open(world, &dir, &identity, 1).await.map_err(judge)?;
         let config = StoreConfig {
@@ -284,7 +290,7 @@ impl Directory {
         };
         let (store, report) = Store::open(world.clone(), config).await.map_err(judge)?;
         if report.lost_groups.is_some() {
-            // Nobody knows what was in them.
+            // The contents of the lost journal groups are unknown.
             return Err(NotOpened::Damaged("the journal of its log has lost groups".to_owned()));
         }
         let snapshots = Snapshots::open(world, &self.config.dir).await.map_err(unusable)?;
@@ -293,7 +299,8 @@ impl Directory {
             RaftLogError::Storage(what) => NotOpened::Start(self.damaged(what)),
         };
         let raft_log = RaftLog::open(world, &store, new).await.map_err(judged)?;
-        // Where there are others who have it all, a disk that lost anything is not believed in the rest.
+        // Tolerate partial loss only in a single-node quorum. Otherwise recover everything from the
+        // other nodes.
         let alone = self.config.quorum.0.len() == 1;
         let recovered = raft_log.recover(&snapshots, alone).await.map_err(judged)?;
         let opened = match self.exists("ballot").await? {
@@ -315,12 +322,12 @@ impl Directory {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "the signature that map_err expects")]
 fn unusable(error: OpenError) -> StartError {
     StartError::Storage(error.to_string())
 }
 
-/// Whether another disk would help.
+/// Classifies a storage error by whether starting over with a new disk ID would fix it.
 fn judge(error: OpenError) -> NotOpened {
     match error {
         OpenError::Mixed(_)

@@ -1,4 +1,4 @@
-//! A snapshot's data, fetched from the leader that offers it before the consensus hears of the offer.
+//! Fetches a snapshot's data from the leader before the snapshot message is passed to Raft.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::snapshot::{self, FILE_BYTES_MAX, Snapshot};
 const PIECE_BYTES: u32 = 4 << 20;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A snapshot, as it came and as it reads.
+/// A fetched snapshot, both decoded and as raw bytes.
 #[derive(Debug, Clone)]
 pub(crate) struct Fetched {
     pub(crate) snapshot: Snapshot,
@@ -24,7 +24,8 @@ pub(crate) struct Fetched {
 }
 
 impl Node {
-    /// Fetches what `offer` is about, then takes in `message`, which makes it. One at a time: the leader offers again.
+    /// Fetches the offered snapshot and then processes `message`, which carried the offer. Offers
+    /// are ignored while a fetch is running; the leader repeats them.
     pub(crate) fn fetch(self: &Rc<Self>, offer: Offer, message: Message) {
         let Some(peer) = self.links.peer(offer.from) else { return };
         if self.fetching.replace(true) {
@@ -54,19 +55,19 @@ async fn fetch_all(peer: &Peer, offer: Offer) -> Result<Fetched, String> {
         let frame = Frame::parse(&answer).map_err(|error| error.to_string())?;
         let told = SnapshotPieceAnswer::read(&frame).map_err(|error| error.to_string())?;
         if told.file_bytes > FILE_BYTES_MAX as u64 {
-            return Err(format!("{} bytes are more than any has", told.file_bytes));
+            return Err(format!("snapshot size of {} bytes exceeds the limit", told.file_bytes));
         }
         bytes.extend_from_slice(frame.payload());
         if bytes.len() as u64 == told.file_bytes && !bytes.is_empty() {
             break;
         }
         if frame.payload().is_empty() || bytes.len() as u64 > told.file_bytes {
-            return Err("it is gone, or another one by now".to_owned());
+            return Err("the leader has deleted or replaced the snapshot".to_owned());
         }
     }
     let snapshot = snapshot::decode(&bytes).map_err(|error| error.to_string())?;
     if (snapshot.index, snapshot.term) != (offer.index, offer.term) {
-        return Err("it is another one".to_owned());
+        return Err("the snapshot's index or term does not match the offer".to_owned());
     }
     Ok(Fetched { snapshot, bytes: Bytes::from(bytes) })
 }

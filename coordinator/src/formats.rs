@@ -1,4 +1,5 @@
-//! Who keeps the cluster's formats at their level: a later one is allowed only when every member knows it.
+//! Guards the cluster's format level, which may be raised only when every node supports the new
+//! level.
 
 use metadata::Image;
 use metadata::control::{Command, FeatureUpdate, Refusal};
@@ -6,7 +7,7 @@ use protocol::{ErrorCode, formats};
 
 use crate::controller::Controller;
 
-/// The level to which a request would raise the cluster's formats, if it would.
+/// The level to which `command` would raise the cluster's format level, if it does.
 pub(crate) fn raised_formats(command: &Command, image: &Image) -> Option<i16> {
     let Command::UpdateFeatures(updates, _) = command else { return None };
     let named = |update: &&FeatureUpdate| update.name == formats::FORMATS;
@@ -15,13 +16,14 @@ pub(crate) fn raised_formats(command: &Command, image: &Image) -> Option<i16> {
 }
 
 impl Controller {
-    /// Why the cluster's formats cannot rise to `level` now: a member does not know it, or does not say.
+    /// Returns an error if the format level cannot be raised to `level`, because a node does not
+    /// support it or is unreachable.
     pub(crate) fn refuse_formats(&self, level: i16, image: &Image) -> Option<Refusal> {
         let (node, mut hindered) = (&self.node, Vec::new());
         let mut look = |what: String, known: Option<i16>| match known {
-            None => hindered.push(format!("{what} does not answer")),
+            None => hindered.push(format!("{what} does not respond")),
             Some(known) if known < level => {
-                hindered.push(format!("{what} knows level {known}"));
+                hindered.push(format!("{what} supports only level {known}"));
             }
             Some(_) => {}
         };
@@ -40,7 +42,7 @@ impl Controller {
         (!hindered.is_empty()).then(|| Refusal {
             code: ErrorCode::InvalidUpdateVersion,
             message: format!(
-                "{}: every member must first run a release that knows level {level}",
+                "{}: every node must first run a release that supports level {level}",
                 hindered.join(", ")
             ),
         })

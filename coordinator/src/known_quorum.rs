@@ -1,7 +1,8 @@
-//! The coordinators that this one knew last, in a file of text: `1@host:port,2@host:port`.
+//! The last known quorum, stored as a text file: `1@host:port,2@host:port`.
 //!
-//! The quorum itself says who belongs to it, but only once its log is open. A coordinator whose command line names only
-//! itself must know before that whether there are others: alone, it forgives its disk what others would have to fill.
+//! The Raft log defines the membership, but only once it is open. A coordinator configured with
+//! only itself must find out earlier whether it has peers: a sole node tolerates some data loss,
+//! whereas a node with peers recovers from them instead.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,10 @@ use runtime::World;
 
 use crate::config::Quorum;
 
-/// Nine coordinators with the longest names there are.
+/// Maximum file size: enough for nine coordinators with the longest addresses.
 const BYTES_MAX: usize = 8 << 10;
 
-/// The file.
+/// The `quorum` file in a coordinator's data directory.
 #[derive(Clone)]
 pub(crate) struct KnownQuorum {
     world: World,
@@ -21,12 +22,12 @@ pub(crate) struct KnownQuorum {
 }
 
 impl KnownQuorum {
-    /// The file of a coordinator's directory; it need not be there.
+    /// Refers to the file in `dir`, which need not exist.
     pub(crate) fn new(world: &World, dir: &Path) -> Self {
         Self { world: world.clone(), path: dir.join("quorum") }
     }
 
-    /// What it says; nobody if it is not there.
+    /// Reads the quorum, which is empty if the file is missing or damaged.
     pub(crate) async fn read(&self) -> io::Result<Quorum> {
         if !self.world.disk().exists(&self.path).await? {
             return Ok(Quorum::default());
@@ -34,12 +35,12 @@ impl KnownQuorum {
         let bytes = self.world.disk().read_to_end(&self.path, BYTES_MAX).await?;
         let text = String::from_utf8_lossy(&bytes);
         Ok(Quorum::parse(&text).unwrap_or_else(|error| {
-            tracing::error!(path = %self.path.display(), %error, "a damaged list of coordinators is ignored");
+            tracing::error!(path = %self.path.display(), %error, "ignoring a damaged list of coordinators");
             Quorum::default()
         }))
     }
 
-    /// Puts `quorum` in its place; durable when it returns.
+    /// Atomically and durably replaces the file with `quorum`.
     pub(crate) async fn write(&self, quorum: &Quorum) -> io::Result<()> {
         self.world.disk().replace(self.path.clone(), quorum.to_string().into_bytes()).await
     }

@@ -1,4 +1,5 @@
-//! Connections from this coordinator to the others: one each, made again and again, greeted every time.
+//! Outbound connections to the other coordinators: one per peer, reconnected on failure and
+//! identified by a greeting.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,27 +17,28 @@ use security::tls::Members;
 use crate::consensus::Message;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause before a connection is tried again, at the least; twice as long at most.
+/// Minimum reconnect backoff. Jitter makes it up to twice as long.
 const RETRY: Duration = Duration::from_millis(100);
-/// How often both sides say again who they are.
+/// Interval at which greetings are exchanged on an open connection.
 const GREET_EVERY: Duration = Duration::from_millis(500);
 
-/// Who this coordinator is, as it tells others.
+/// This coordinator's identity, as sent to its peers.
 #[derive(Debug)]
 pub(crate) struct Me {
     pub(crate) id: u32,
-    /// Of the disk in use.
+    /// The current disk ID.
     pub(crate) disk: Cell<u64>,
     pub(crate) address: String,
     pub(crate) quorum: String,
-    /// By what members know each other.
+    /// Mutual TLS configuration for cluster nodes.
     pub(crate) members: Option<Members>,
-    /// Empty until it is known.
+    /// The cluster ID; empty until the coordinator has joined a cluster.
     pub(crate) cluster_id: RefCell<String>,
 }
 
 impl Me {
-    /// How it greets; the cluster's id is given from outside, for it may change any time.
+    /// Builds this coordinator's greeting. The caller passes the cluster ID, because it can change
+    /// at any time.
     pub(crate) fn greeting<'a>(&'a self, cluster_id: &'a str) -> Greeting<'a> {
         Greeting {
             id: self.id,
@@ -48,20 +50,20 @@ impl Me {
     }
 }
 
-/// Who another coordinator said it is.
+/// The identity that a peer reported in its greeting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Greeted {
     pub(crate) id: u32,
     pub(crate) disk: u64,
     pub(crate) cluster_id: Option<String>,
     pub(crate) quorum: String,
-    /// The newest level of formats that it knows.
+    /// The highest format level that the peer supports.
     pub(crate) formats_known: i16,
-    /// The level that its cluster is at.
+    /// The format level of the peer's cluster.
     pub(crate) formats: i16,
 }
 
-/// All connections, by address.
+/// The connections to all peers, by address.
 pub(crate) struct Links {
     world: World,
     pub(crate) me: Rc<Me>,
@@ -75,13 +77,13 @@ struct Link {
 }
 
 impl Links {
-    /// No connections yet. They end when the gate closes.
+    /// Creates an empty set of connections. All connections end when `gate` closes.
     pub(crate) fn new(world: &World, me: &Rc<Me>, gate: &Gate) -> Self {
         let (world, me, gate) = (world.clone(), Rc::clone(me), gate.clone());
         Self { world, me, gate, links: RefCell::default() }
     }
 
-    /// Keeps a connection to `address` from now on.
+    /// Starts maintaining a connection to `address`, unless one is already maintained.
     pub(crate) fn keep(&self, address: &str) {
         if address == self.me.address || self.links.borrow().contains_key(address) {
             return;
@@ -98,17 +100,18 @@ impl Links {
         self.world.spawn(TaskClass::Serve, kept);
     }
 
-    /// Sends a message to the disk it is for; it is lost if there is no connection, as any message may be.
+    /// Sends a Raft message to its recipient. It is dropped if there is no connection, which Raft
+    /// tolerates.
     pub(crate) fn send(&self, message: &Message) {
         if let Some(peer) = self.peer(message.to()) {
             let sent = peer.tell(message.payload(), |_, encoder| message.encode(encoder));
             if let Err(error) = sent {
-                tracing::debug!(%error, ?message, "a message was not sent");
+                tracing::debug!(%error, ?message, "failed to send a Raft message");
             }
         }
     }
 
-    /// The connection to the coordinator that uses this disk.
+    /// The connection to the coordinator with this disk ID.
     pub(crate) fn peer(&self, disk: u64) -> Option<Peer> {
         let links = self.links.borrow();
         links.values().find_map(|link| {
@@ -117,7 +120,7 @@ impl Links {
         })
     }
 
-    /// Who is at the other end, by address; `None` for those that cannot be reached.
+    /// The identity of the peer at `address`, or `None` if it is not connected.
     pub(crate) fn greeted(&self, address: &str) -> Option<Greeted> {
         let links = self.links.borrow();
         let open = links.get(address)?.open.borrow();
@@ -137,7 +140,7 @@ impl Link {
             };
             match Peer::connect(world, address, config).await {
                 Ok(peer) => self.use_up(world, me, &peer).await,
-                Err(error) => tracing::debug!(%error, "another coordinator cannot be reached"),
+                Err(error) => tracing::debug!(%error, "cannot connect to another coordinator"),
             }
             self.open.take();
             let millis = RETRY.as_millis() as u64;
@@ -145,7 +148,7 @@ impl Link {
         }
     }
 
-    /// Greets until the connection ends.
+    /// Exchanges greetings periodically until the connection closes.
     async fn use_up(&self, world: &World, me: &Me, peer: &Peer) {
         while peer.is_alive() {
             let cluster_id = me.cluster_id.borrow().clone();

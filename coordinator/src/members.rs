@@ -1,8 +1,9 @@
-//! Who belongs to the quorum, and which single change comes next. Pure.
+//! Quorum membership and the choice of the next single membership change. Pure logic.
 //!
-//! A member is its *disk*: the id drawn when a disk was first used. A coordinator that comes back with another disk, or
-//! with one that has lost something, is another member under the same number. It listens until it has everything; then
-//! the old disk is taken out, and the new one votes. So nobody ever votes who has forgotten a vote.
+//! A Raft node is identified by its *disk ID*, generated when the disk is first used. A coordinator
+//! that returns with a new or damaged disk is a new Raft node with the same coordinator ID. It
+//! joins as a learner; once it has caught up, the old disk is removed and the new one is promoted
+//! to voter. A node that has lost a vote therefore never votes again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use bytes::{Buf, BufMut};
 
 use crate::consensus::Progress;
 
-/// The longest `host:port`.
+/// Maximum length of a `host:port` address.
 pub(crate) const ADDRESS_BYTES_MAX: usize = 512;
 
 const LISTEN: u8 = 1;
@@ -18,16 +19,16 @@ const VOTE: u8 = 2;
 const REMOVE: u8 = 3;
 const MOVE: u8 = 4;
 
-/// A coordinator as the quorum knows it, under the id of its disk.
+/// A coordinator in the quorum, keyed by its disk ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
-    /// The number it was started with.
+    /// The configured coordinator ID.
     pub(crate) id: u32,
-    /// Where it is reached.
+    /// The advertised `host:port`.
     pub(crate) address: String,
 }
 
-/// Who votes, who listens, and who they are.
+/// The quorum's voters and learners, with their IDs and addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Members {
     pub(crate) voters: Vec<u64>,
@@ -35,45 +36,45 @@ pub(crate) struct Members {
     pub(crate) known: BTreeMap<u64, Member>,
 }
 
-/// One change of members. Each is one entry of the log.
+/// A membership change, stored as one Raft entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// A disk is sent the log, and has no vote yet.
+    /// Adds a disk as a learner, which receives the log but does not vote.
     Listen {
         disk: u64,
-        /// Whose disk it is.
+        /// The coordinator that owns the disk.
         member: Member,
     },
-    /// A disk that listens votes from now on.
+    /// Promotes a learner to voter.
     Vote { disk: u64 },
-    /// A disk is forgotten.
+    /// Removes a disk from the quorum.
     Remove { disk: u64 },
-    /// A disk that votes is reached elsewhere.
+    /// Changes a voter's address.
     Move { disk: u64, member: Member },
 }
 
-/// What the leader is to do about the members.
+/// The leader's next membership action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Propose this.
+    /// Propose this change.
     Change(Change),
-    /// Let this one lead: who leads cannot take itself out.
+    /// Transfer leadership to this disk, because the leader cannot remove itself.
     HandOver(u64),
 }
 
-/// What is asked of the quorum.
+/// Pending requests for membership changes.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumRequests {
-    /// Coordinators that have said hello from a disk, or an address, that the quorum does not know.
+    /// Coordinators that have sent a greeting with a disk ID or address unknown to the quorum.
     pub(crate) applicants: BTreeMap<u64, Member>,
-    /// Numbers that an operator wants to have in the quorum, though nobody knows them yet.
+    /// New coordinator IDs that an operator has requested to add.
     pub(crate) invited: BTreeSet<u32>,
-    /// Numbers that are to go.
+    /// Coordinator IDs that an operator has requested to remove.
     pub(crate) leaving: BTreeSet<u32>,
 }
 
 impl Change {
-    /// Its bytes, as they stand in the entry.
+    /// Encodes the change for a Raft entry's context.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
@@ -95,7 +96,7 @@ impl Change {
         out
     }
 
-    /// Reads the change that an entry holds.
+    /// Decodes a change from a Raft entry's context.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let (kind, disk) = (bytes.try_get_u8().ok()?, bytes.try_get_u64_le().ok()?);
         match kind {
@@ -116,7 +117,7 @@ impl Change {
 }
 
 impl Members {
-    /// Takes in a change that was committed, and who votes and listens after it.
+    /// Applies a committed change, given the resulting voters and learners.
     pub(crate) fn apply(&mut self, change: &Change, (voters, learners): (Vec<u64>, Vec<u64>)) {
         match change {
             Change::Listen { disk, member } | Change::Move { disk, member } => {
@@ -130,14 +131,14 @@ impl Members {
         (self.voters, self.learners) = (voters, learners);
     }
 
-    /// The disks under this number.
+    /// The disks that belong to coordinator `id`.
     fn disks_of(&self, id: u32) -> impl Iterator<Item = u64> {
         self.known.iter().filter(move |(_, member)| member.id == id).map(|(disk, _)| *disk)
     }
 }
 
-/// The next step towards the quorum that is asked for, if one can be taken. `progress` is the leader's, who is `leader`;
-/// `lives` says who was heard of lately.
+/// The next step towards the requested membership, if one is possible. `progress` is the leader's
+/// replication progress, and `is_alive` reports whether a disk was recently in contact.
 pub(crate) fn next_step(
     members: &Members,
     requests: &QuorumRequests,
@@ -164,7 +165,8 @@ pub(crate) fn next_step(
         if matched(disk) < commit || !lives(disk) {
             continue;
         }
-        // A number has one disk: the older one goes before the newer one votes, and only if it is silent.
+        // Each coordinator has one voting disk. Remove the old disk before promoting the new one,
+        // and only if the old one is unresponsive.
         match others.next() {
             Some(old) if lives(old) => {}
             Some(old) => return Some(Step::Change(Change::Remove { disk: old })),
@@ -182,7 +184,7 @@ pub(crate) fn next_step(
         }
         let held: Vec<u64> = members.disks_of(member.id).collect();
         let free = !held.is_empty() && held.iter().all(|it| !lives(*it));
-        // A disk that never got as far as to vote, and is gone again.
+        // A learner that disappeared before it was promoted.
         if let Some(stale) = held.iter().find(|it| free && members.learners.contains(it)) {
             return Some(Step::Change(Change::Remove { disk: *stale }));
         }

@@ -1,4 +1,4 @@
-//! One member of the quorum at work: carries out what the consensus says, in the order that it says.
+//! A running Raft node: executes the effects of `Consensus` in the required order.
 //!
 //! ```text
 //! messages, ticks, requests ─▶ Consensus ─▶ Effects ─┬─▶ sent at once
@@ -6,7 +6,8 @@
 //!                                │ persisted       └─▶ jobs ─▶ ballot, raft_log ─▶ sent after
 //!                                └────────────────────────────────────┘
 //! ```
-//! Everything but the jobs happens at once, without a wait, so a leader is heard of while its disk is slow.
+//! Only the disk jobs are asynchronous, so a leader keeps sending heartbeats while its disk is
+//! slow.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -31,70 +32,73 @@ use crate::raft_log::{Entry, Line, RaftLog};
 use crate::snapshot::{self, Snapshots};
 use crate::state::State;
 
-/// Ticks without a word after which a member counts as gone, and its number may be another disk's.
+/// Ticks without contact after which a node counts as dead, and another disk may take over its
+/// coordinator ID.
 const SILENT_TICKS: u32 = 30;
 
-/// A member at work.
+/// A running Raft node.
 pub(crate) struct Node {
     pub(crate) world: World,
-    /// Everything ends when it closes.
+    /// Closing this gate stops all of the node's tasks.
     pub(crate) gate: Gate,
     pub(crate) links: Rc<Links>,
     pub(crate) snapshots: Snapshots,
     pub(crate) state: RefCell<State>,
     pub(crate) consensus: RefCell<Consensus>,
-    /// Something was applied, or somebody else leads.
+    /// Notified when entries are applied or the leader changes.
     pub(crate) news: Notify,
     pub(crate) requests: RefCell<QuorumRequests>,
-    /// The snapshot whose data was fetched last.
+    /// The most recently fetched snapshot.
     pub(crate) fetched: RefCell<Option<Fetched>>,
-    /// One is being fetched.
+    /// Whether a snapshot fetch is in progress.
     pub(crate) fetching: Cell<bool>,
     pub(crate) raft_log: RaftLog,
     pub(crate) known_quorum: KnownQuorum,
-    /// What is written there, or will be.
+    /// The contents of the quorum file, including any queued write.
     known: RefCell<Quorum>,
     pub(crate) jobs: RefCell<VecDeque<Job>>,
     pub(crate) new_job: Notify,
-    /// Where the log is, and the level of formats that its manifest names, or will.
+    /// The log directory. `formats` is the format level in its manifest, including any queued
+    /// write.
     pub(crate) log_dir: PathBuf,
     formats: Cell<i16>,
-    /// When each disk was last heard of.
+    /// The time of the last message from each disk.
     heard: RefCell<BTreeMap<u64, Nanos>>,
-    /// The members have changed, and only the newest entry says so.
+    /// Set when a membership change has been applied but no later entry records its commit yet.
     changed: Cell<bool>,
-    /// The decision that somebody waits for: its index and term, and whether it was the one applied there.
+    /// The proposal that the controller is waiting for.
     pub(crate) awaited: Cell<Option<Awaited>>,
     tick: Duration,
     snapshot_entries: u64,
-    /// The last entry of the newest snapshot that was begun.
+    /// The last index of the most recently started snapshot.
     snapshot_at: Cell<u64>,
     failure: RefCell<Option<Failure>>,
     failed: Notify,
 }
 
-/// Why a member cannot go on.
+/// A fatal error of a Raft node.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The disk lost its last entries in a way that looks like a power cut before they were written.
-    #[error("the others know of entries that this disk has lost")]
+    /// The disk lost its last entries in a way that recovery cannot distinguish from a power cut
+    /// before they were written.
+    #[error("this disk has lost entries that it had acknowledged")]
     Forgotten,
-    /// Anything that another disk would not cure.
+    /// Any error that starting over with a new disk ID would not fix.
     #[error("{0}")]
     Other(String),
 }
 
-/// A proposed entry that somebody waits for.
+/// A proposed entry that the controller is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Awaited {
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// Whether it was applied; `Some(false)` if another entry took its place.
+    /// `Some(true)` once the entry is applied, or `Some(false)` if another entry replaced it.
     pub(crate) outcome: Option<bool>,
 }
 
 impl Node {
-    /// Goes on from what the disk says.
+    /// Starts the node from the state recovered from disk.
     pub(crate) fn start(
         world: &World,
         (gate, links): (&Gate, &Rc<Links>),
@@ -152,11 +156,12 @@ impl Node {
         world.spawn(TaskClass::Serve, async move {
             let Ok(_pass) = writer.gate.enter() else { return };
             or(writer.gate.closing(), writer.persist_all(ballots, ballot)).await;
-            // The directory is held until nothing is written any more.
+            // Keep the directory locked until all writes have finished.
             drop(data_dir);
         });
         world.spawn(TaskClass::Serve, Rc::clone(&node).run_clock(store));
-        // First what is committed: Raft holds no election while a change of members waits to be applied.
+        // Apply committed entries first: Raft does not campaign while a membership change is
+        // unapplied.
         node.turn();
         if node.state.borrow().members.voters == [node.consensus.borrow().disk()] {
             node.consensus.borrow_mut().campaign();
@@ -165,18 +170,18 @@ impl Node {
         Ok(node)
     }
 
-    /// The member cannot go on: its disk failed, or what was decided makes no sense.
+    /// Stops the node because of a disk failure or an invalid committed entry.
     pub(crate) fn fail(&self, why: impl std::fmt::Display) {
         self.end(Failure::Other(why.to_string()));
     }
 
     fn end(&self, failure: Failure) {
-        tracing::error!("the coordinator cannot go on: {failure}");
+        tracing::error!("the coordinator cannot continue: {failure}");
         self.failure.borrow_mut().get_or_insert(failure);
         self.failed.notify_all();
     }
 
-    /// Ends when the member cannot go on; says why.
+    /// Waits until the node fails and returns the reason.
     pub(crate) async fn failed(&self) -> Failure {
         loop {
             let failed = self.failed.notified();
@@ -204,7 +209,7 @@ impl Node {
         }
     }
 
-    /// Notes that a disk lives.
+    /// Records contact from a disk.
     pub(crate) fn hear(&self, disk: u64) {
         self.heard.borrow_mut().insert(disk, self.world.now());
     }
@@ -216,11 +221,11 @@ impl Node {
             || heard.get(&disk).is_some_and(|heard| self.world.now().since(*heard) < patience)
     }
 
-    /// Takes in a message from another member.
+    /// Handles a Raft message from another node.
     pub(crate) fn receive(self: &Rc<Self>, message: Message) {
         self.hear(message.from());
         match message.offer() {
-            // Its data is fetched before the consensus hears of it.
+            // Fetch the snapshot's data before passing the message to Raft.
             Some(offer) if offer.index > self.consensus.borrow().commit() => {
                 self.fetch(offer, message);
             }
@@ -228,7 +233,7 @@ impl Node {
         }
     }
 
-    /// Hands a message to the consensus and does what follows.
+    /// Passes a message to Raft and executes the resulting effects.
     pub(crate) fn step(&self, message: Message) {
         if self.consensus.borrow_mut().step(message) {
             self.turn();
@@ -237,16 +242,17 @@ impl Node {
         }
     }
 
-    /// Carries out everything that the consensus wants.
+    /// Executes all pending Raft effects.
     pub(crate) fn turn(&self) {
         loop {
             let Some(effects) = self.consensus.borrow_mut().effects() else { break };
             self.carry_out(effects);
             if self.changed.take() {
-                // An entry tells each disk what is committed before it. Without one more, a power cut could make all of
-                // them forget that the members have changed, and wait for one that is gone.
+                // Each entry persists the commit index that precedes it. Without one more entry, a
+                // power cut could make all nodes lose the commit of the membership change and wait
+                // for a removed voter.
                 let confirmed = self.consensus.borrow_mut().propose(Vec::new());
-                tracing::debug!(?confirmed, "the change of members is confirmed");
+                tracing::debug!(?confirmed, "proposed an entry to persist the membership change's commit");
             }
         }
         if self.consensus.borrow_mut().take_snapshot_wanted() || self.is_snapshot_due() {
@@ -270,7 +276,7 @@ impl Node {
         if let Some(last) = last {
             self.consensus.borrow_mut().applied(last);
         }
-        // The manifest names the level before anything is written that belongs to it.
+        // Raise the manifest's format level before writing anything that requires it.
         self.note_formats();
         let commit = effects.commit;
         let lines = effects.entries.into_iter().map(|entry| Line::Entry { entry, commit });
@@ -284,16 +290,16 @@ impl Node {
         self.new_job.notify_one();
     }
 
-    /// The state becomes that of the snapshot which the consensus has taken.
+    /// Replaces the state with the snapshot that Raft has accepted.
     fn install(&self, at: (u64, u64)) -> Option<Fetched> {
         let fetched = self.fetched.take().filter(|it| (it.snapshot.index, it.snapshot.term) == at);
         let Some(fetched) = fetched else {
-            self.fail(format!("the snapshot of entry {} was taken without its data", at.0));
+            self.fail(format!("the snapshot of entry {} was accepted before its data was fetched", at.0));
             return None;
         };
         match State::restore(fetched.snapshot.clone()) {
             Ok(state) => {
-                tracing::info!(index = at.0, version = %state.image.version(), "took a snapshot");
+                tracing::info!(index = at.0, version = %state.image.version(), "installed a snapshot");
                 *self.state.borrow_mut() = state;
                 self.snapshot_at.set(at.0);
                 self.keep_links();
@@ -317,9 +323,9 @@ impl Node {
             return self.state.borrow_mut().decide(entry).map_err(|error| error.to_string());
         }
         let change = Change::decode(&entry.context);
-        let change = change.ok_or_else(|| format!("entry {} changes no member", entry.index))?;
+        let change = change.ok_or_else(|| format!("entry {} is not a valid membership change", entry.index))?;
         let members = self.consensus.borrow_mut().apply_change(&change);
-        let members = members.ok_or_else(|| format!("{change:?} is not possible"))?;
+        let members = members.ok_or_else(|| format!("cannot apply membership change {change:?}"))?;
         tracing::info!(?change, voters = members.0.len(), "the quorum has changed");
         {
             let mut state = self.state.borrow_mut();
@@ -331,20 +337,20 @@ impl Node {
         Ok(())
     }
 
-    /// Has the manifest name the level that the cluster's formats have risen to, so that an older program leaves the
-    /// directory alone.
+    /// Records a raised format level in the manifest, so that an older release does not open the
+    /// directory.
     fn note_formats(&self) {
         let level = self.state.borrow().image.formats();
         if level > self.formats.get() {
-            tracing::info!(level, "the cluster's formats have a new level");
+            tracing::info!(level, "the cluster's format level was raised");
             self.formats.set(level);
             self.jobs.borrow_mut().push_back(Job::Formats(level));
             self.new_job.notify_one();
         }
     }
 
-    /// Keeps connections to everybody who belongs to the quorum, and notes for the next start who that is. The note is on
-    /// disk before anything that comes after the change.
+    /// Maintains connections to all quorum nodes and records the quorum for the next start. That
+    /// record is durable before any later write.
     fn keep_links(&self) {
         let state = self.state.borrow();
         let mut known = Quorum::default();
@@ -359,21 +365,22 @@ impl Node {
         }
     }
 
-    /// The term in which this member is the controller: it leads, and has applied all that was decided before.
+    /// The current term if this node is the active controller: it is the leader and has applied all
+    /// entries of earlier terms.
     pub(crate) fn term_led(&self) -> Option<u64> {
         let consensus = self.consensus.borrow();
         let term = consensus.term();
         (consensus.leads() && self.state.borrow().at.1 == term).then_some(term)
     }
 
-    /// Where the controller is reached, if this member knows.
+    /// The controller's address, if known.
     pub(crate) fn controller_address(&self) -> Option<String> {
         let leader = self.consensus.borrow().leader()?;
         let state = self.state.borrow();
         state.members.known.get(&leader).map(|member| member.address.clone())
     }
 
-    /// The next change of members, if this member leads and one is due.
+    /// Starts the next membership change, if this node is the controller and one is due.
     fn take_step(&self) {
         if self.term_led().is_none() {
             return;
@@ -383,7 +390,8 @@ impl Node {
             let (progress, state) = (consensus.progress(), self.state.borrow());
             let mut requests = self.requests.borrow_mut();
             requests.applicants.retain(|disk, _| self.lives(*disk));
-            // Who leads greets nobody who could tell the quorum that it has moved.
+            // The leader does not greet itself, so report its own address here in case it has
+            // changed.
             let (own, address) = (consensus.disk(), self.links.me.address.clone());
             requests.applicants.insert(own, Member { id: self.links.me.id, address });
             let leader = (consensus.disk(), consensus.commit(), &progress[..]);
@@ -392,7 +400,7 @@ impl Node {
         match step {
             Some(Step::Change(change)) => {
                 if self.consensus.borrow_mut().propose_change(&change) {
-                    tracing::info!(?change, "the quorum is to change");
+                    tracing::info!(?change, "proposed a membership change");
                 }
             }
             Some(Step::HandOver(disk)) => self.consensus.borrow_mut().transfer(disk),
@@ -401,7 +409,8 @@ impl Node {
         self.turn();
     }
 
-    /// Lets another member lead before this one stops. Ends when one does, or at once if none can.
+    /// Transfers leadership before shutdown. Returns once another node is the leader, or
+    /// immediately if no transfer is possible.
     pub(crate) async fn hand_over(&self) {
         let next = {
             let consensus = self.consensus.borrow();
@@ -424,7 +433,7 @@ impl Node {
         }
     }
 
-    /// Lets a coordinator join that nobody knows yet, as soon as it says hello.
+    /// Allows a new coordinator to join as soon as it sends a greeting.
     pub(crate) fn invite(&self, id: u32, address: &str) {
         let mut requests = self.requests.borrow_mut();
         requests.leaving.remove(&id);
@@ -432,16 +441,16 @@ impl Node {
         self.links.keep(address);
     }
 
-    /// Takes a coordinator out of the quorum.
+    /// Requests the removal of a coordinator from the quorum.
     pub(crate) fn dismiss(&self, id: u32) -> Result<(), String> {
         let state = self.state.borrow();
         let members = &state.members;
         if !members.known.values().any(|member| member.id == id) {
-            // It has gone, or never came.
+            // Already removed, or never part of the quorum.
             return Ok(());
         }
         if members.known.values().all(|member| member.id == id) {
-            return Err("the last coordinator cannot go".to_owned());
+            return Err("the last coordinator cannot be removed".to_owned());
         }
         let mut requests = self.requests.borrow_mut();
         requests.invited.remove(&id);
@@ -453,7 +462,8 @@ impl Node {
         self.state.borrow().at.0 >= self.snapshot_at.get() + self.snapshot_entries
     }
 
-    /// Has the state of now written down, and lets go of what only the last snapshot but one needed.
+    /// Queues a snapshot of the current state, after which data needed only by older snapshots is
+    /// deleted.
     fn begin_snapshot(&self) {
         let state = self.state.borrow();
         if state.at.0 <= self.snapshot_at.get() && self.snapshot_at.get() > 1 {
@@ -468,8 +478,8 @@ impl Node {
                 self.jobs.borrow_mut().push_back(job);
                 self.new_job.notify_one();
             }
-            // Nothing is lost by it: the log is kept.
-            Err(error) => tracing::error!(%error, "no snapshot can be written"),
+            // No data is lost, because the log is not truncated.
+            Err(error) => tracing::error!(%error, "failed to encode a snapshot; the log is retained"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What must reach the disk before others may hear of it, one job after the other.
+//! Persists Raft state, one job at a time, before the messages that depend on it are sent.
 
 use bytes::Bytes;
 use storage::Manifest;
@@ -11,7 +11,7 @@ use crate::members::Members;
 use crate::node::Node;
 use crate::raft_log::Line;
 
-/// What must reach the disk, in order.
+/// A durable write. Jobs run in order.
 pub(crate) enum Job {
     Effects {
         number: u64,
@@ -25,14 +25,14 @@ pub(crate) enum Job {
         members: Members,
         bytes: Vec<u8>,
     },
-    /// Who belongs to the quorum.
+    /// Records the current quorum.
     Known(Quorum),
-    /// The level that the cluster's formats are at.
+    /// Records the cluster's format level in the manifest.
     Formats(i16),
 }
 
 impl Node {
-    /// Does one job after the other, until one fails.
+    /// Runs jobs in order until one fails.
     pub(crate) async fn persist_all(&self, mut ballots: BallotFile, mut ballot: Ballot) {
         loop {
             let Some(job) = self.jobs.borrow_mut().pop_front() else {
@@ -82,7 +82,7 @@ impl Node {
                 self.turn();
             }
             Job::Snapshot { at, members, bytes } => {
-                // One that another coordinator sent meanwhile is newer.
+                // A snapshot received from the leader in the meantime supersedes this one.
                 if self.raft_log.newest_base().is_some_and(|newest| newest >= at.0) {
                     return Ok(());
                 }

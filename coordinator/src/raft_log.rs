@@ -1,11 +1,11 @@
-//! The consensus' log on disk: an ordinary log of the storage, to which lines are only ever appended.
+//! The durable Raft log, stored as an append-only log of the storage layer.
 //!
 //! ```text
-//! … │ entry 7 │ entry 8 │ base 6 │ entry 8' │ entry 9 │ …     8' takes the place of 8 and of everything after it
+//! … │ entry 7 │ entry 8 │ base 6 │ entry 8' │ entry 9 │ …     8' replaces 8 and everything after it
 //! ```
-//! An entry that a new leader replaces is not cut off but followed by the one that counts, so nothing that was once on
-//! disk is taken back. A *base* says that a snapshot covers everything up to its index; what lies before the older of
-//! two bases is let go.
+//! Entries overwritten by a new leader are not truncated; their replacements are appended, so
+//! written data is never modified. A *base* record states that a snapshot covers everything up to
+//! its index. Records before the older of the two newest bases are deleted.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,57 +22,58 @@ use storage::{
 
 use crate::snapshot::{self, Snapshot, Snapshots};
 
-/// The log's name in the store: Kafka's id of `__cluster_metadata`, and a partition that no broker uses.
+/// The log's partition in the store: Kafka's topic ID for `__cluster_metadata`, with an index that
+/// no broker uses.
 const PARTITION: TopicPartition = TopicPartition {
     topic: TopicId::new([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]),
     index: PartitionIndex::new(2).expect("two is an index"),
 };
 const READ_BYTES: usize = 1 << 20;
-/// The largest decision, with what stands around it.
+/// Maximum batch size: the largest entry plus its framing.
 const BATCH_BYTES_MAX: usize = 16 << 20;
-/// Whole segments go, so they are small.
+/// Segments are small because only whole segments can be deleted.
 const SEGMENT_BYTES: u32 = 4 << 20;
 
 const ENTRY: u8 = 1;
 const BASE: u8 = 2;
 
-/// One entry of the consensus.
+/// A Raft log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Entry {
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// 0 a decision; anything else is a change of members.
+    /// 0 for metadata records; any other value is a membership change.
     pub(crate) kind: u8,
     pub(crate) data: Bytes,
     pub(crate) context: Bytes,
 }
 
-/// What is appended.
+/// A record in the durable Raft log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Line {
-    /// An entry, which replaces what was at its index and after it.
+    /// A Raft entry. It replaces any earlier entries at its index and above.
     Entry {
         entry: Entry,
-        /// Up to where the log was known to be committed when this was written.
+        /// The commit index at the time of writing.
         commit: u64,
     },
-    /// The snapshot of this index is on disk.
+    /// Marks that the snapshot at this index is durable.
     Base {
         index: u64,
         term: u64,
-        /// It came from another coordinator: what stands before this line says nothing any more.
+        /// Whether the snapshot came from the leader, which invalidates all earlier records.
         fresh: bool,
     },
 }
 
-/// Why the log cannot be read or extended.
+/// An error from reading or appending to the Raft log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RaftLogError {
-    /// Something that was promised to others may be gone.
-    #[error("the consensus' log is damaged: {0}")]
+    /// Entries that were acknowledged to other nodes may be lost.
+    #[error("the Raft log is damaged: {0}")]
     Damaged(String),
-    /// The disk failed, or has no room.
-    #[error("the consensus' log cannot be used: {0}")]
+    /// The disk failed or is full.
+    #[error("the Raft log cannot be used: {0}")]
     Storage(String),
 }
 
@@ -82,16 +83,16 @@ impl From<StoreError> for RaftLogError {
     }
 }
 
-/// What the log says: a snapshot and the entries after it.
+/// The recovered log: a snapshot and the entries after it.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Recovered {
     pub(crate) snapshot: Snapshot,
     pub(crate) entries: Vec<Entry>,
-    /// Up to here the log is committed, at least.
+    /// A lower bound for the commit index.
     pub(crate) commit: u64,
 }
 
-/// The log, open.
+/// An open Raft log.
 pub(crate) struct RaftLog {
     world: World,
     store: Store,
@@ -99,11 +100,11 @@ pub(crate) struct RaftLog {
     places: RefCell<Places>,
 }
 
-/// Where things stand that may still be needed.
+/// The storage offsets of the records that may still be needed.
 #[derive(Debug, Default)]
 struct Places {
     entries: BTreeMap<u64, Offset>,
-    /// The newest two at most, the older one first.
+    /// The index and offset of up to two newest bases, oldest first.
     bases: VecDeque<(u64, Offset)>,
 }
 
@@ -126,7 +127,7 @@ impl Places {
         }
     }
 
-    /// The first offset that is needed, to go on from the older base.
+    /// The first offset needed to recover from the older base.
     fn needed(&mut self) -> Option<Offset> {
         let (index, base) = *self.bases.front()?;
         self.entries = self.entries.split_off(&(index + 1));
@@ -136,7 +137,8 @@ impl Places {
 }
 
 impl RaftLog {
-    /// Opens the log. It is created in a `new` store only: in any other, one that is missing is lost.
+    /// Opens the log. It is created only in a `new` store; in any other store a missing log means
+    /// data loss.
     pub(crate) async fn open(
         world: &World,
         store: &Store,
@@ -159,11 +161,11 @@ impl RaftLog {
         Ok(Self { world, store, log, places: RefCell::default() })
     }
 
-    /// What the log and its snapshots lead to; `None` if nothing was ever written. Lines that are lost are forgiven only
-    /// on request, and if later ones say all that counts.
+    /// Recovers the snapshot and entries, or returns `None` if nothing was ever written. Lost
+    /// records are tolerated only if `tolerate_loss` is set and later records supersede them.
     ///
     /// # Errors
-    /// [`RaftLogError::Damaged`] if an entry may be missing that this disk was known to have.
+    /// Returns [`RaftLogError::Damaged`] if an acknowledged entry may be missing.
     pub(crate) async fn recover(
         &self,
         snapshots: &Snapshots,
@@ -172,7 +174,7 @@ impl RaftLog {
         let mut replay = Replay::default();
         self.read(&mut replay).await?;
         if replay.doubt || (replay.lost && !forgive) {
-            return Err(damaged("lines of it are lost"));
+            return Err(damaged("some of its records are lost"));
         }
         if replay.bases.is_empty() && replay.entries.is_empty() {
             return Ok(None);
@@ -183,7 +185,7 @@ impl RaftLog {
             let Some(snapshot) = read.and_then(|bytes| snapshot::decode(&bytes).ok()) else {
                 tracing::error!(
                     index,
-                    "a snapshot is damaged or missing; the one before it is taken"
+                    "a snapshot is damaged or missing; falling back to the previous one"
                 );
                 continue;
             };
@@ -199,7 +201,7 @@ impl RaftLog {
             let commit = replay.commit.clamp(*index, last);
             return Ok(Some(Recovered { snapshot, entries, commit }));
         }
-        Err(RaftLogError::Damaged("no snapshot is whole".to_owned()))
+        Err(RaftLogError::Damaged("no snapshot is intact".to_owned()))
     }
 
     async fn read(&self, replay: &mut Replay) -> Result<(), RaftLogError> {
@@ -226,7 +228,7 @@ impl RaftLog {
                     let record = record.map_err(damaged)?;
                     let line = decode(record.value.unwrap_or_default());
                     let line = line.ok_or_else(|| damaged("an entry in an unknown format"))?;
-                    let offset = Offset::new(record.offset).ok_or_else(|| damaged("an offset"))?;
+                    let offset = Offset::new(record.offset).ok_or_else(|| damaged("an invalid offset"))?;
                     self.places.borrow_mut().note(&line, offset);
                     replay.take(line);
                 }
@@ -240,7 +242,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Appends the lines; they are on disk when this returns.
+    /// Appends the records and waits until they are durable.
     pub(crate) async fn append(&self, lines: &[Line]) -> Result<(), RaftLogError> {
         let failed = |error: &dyn std::fmt::Display| RaftLogError::Storage(error.to_string());
         for line in lines {
@@ -280,12 +282,13 @@ impl RaftLog {
         }
     }
 
-    /// The newest snapshot that the log rests on.
+    /// The index of the newest snapshot recorded in the log.
     pub(crate) fn newest_base(&self) -> Option<u64> {
         self.places.borrow().bases.back().map(|(index, _)| *index)
     }
 
-    /// Lets go of what lies before the older base, and answers the indexes of the snapshots that are still needed.
+    /// Deletes the records before the older base and returns the indexes of the snapshots that are
+    /// still needed.
     pub(crate) fn trim(&self) -> Result<Vec<u64>, RaftLogError> {
         let (needed, kept) = {
             let mut places = self.places.borrow_mut();
@@ -298,20 +301,20 @@ impl RaftLog {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "the signature that map_err expects")]
 fn damaged(what: impl ToString) -> RaftLogError {
     RaftLogError::Damaged(what.to_string())
 }
 
-/// The lines read so far, and what they come to.
+/// The state rebuilt from the records read so far.
 #[derive(Debug, Default)]
 struct Replay {
     bases: Vec<(u64, u64)>,
     entries: BTreeMap<u64, Entry>,
     commit: u64,
-    /// Lines were lost, and nothing after them says how the log went on.
+    /// Whether records were lost and no later record shows how the log continued.
     doubt: bool,
-    /// Lines were lost at all.
+    /// Whether any records were lost.
     lost: bool,
 }
 
@@ -333,7 +336,8 @@ impl Replay {
         }
     }
 
-    /// What stood here may have replaced anything before it. A later entry tells where the log went on.
+    /// Handles lost records. They may have replaced any earlier entry, so the tail is unknown until
+    /// a later entry is read.
     fn lose(&mut self) {
         self.entries.clear();
         (self.doubt, self.lost) = (true, true);

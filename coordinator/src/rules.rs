@@ -1,8 +1,9 @@
-//! The rules of the cluster: a request and an image become records, or a refusal in Kafka's words.
+//! The controller's logic: turns a command and an image into metadata records or a Kafka error.
 //!
-//! Nothing here waits, reads a clock or draws a random number. The caller appends the records of a [`Decision`] to the
-//! metadata log as one batch, waits until they are committed, applies them and only then gives the reply. A decision
-//! holds for the image it was made from: decisions are made one at a time.
+//! This module never blocks, reads a clock or draws random numbers. The caller appends the records
+//! of a [`Decision`] to the metadata log as one batch, waits for them to commit, applies them, and
+//! only then sends the reply. A decision is valid only for the image it was made from, so commands
+//! are processed one at a time.
 
 use std::collections::BTreeMap;
 
@@ -32,35 +33,36 @@ pub use acls::{ACLS_MAX, ACLS_PER_REQUEST};
 pub use quotas::QUOTAS_MAX;
 pub use scram::SCRAM_ITERATIONS;
 
-/// How many partitions one shard of one broker may hold.
+/// The maximum number of partitions per broker shard.
 pub const PARTITIONS_PER_SHARD: u32 = 20_000;
-/// How many partitions one request may create, as in Kafka.
+/// The maximum number of partitions that one request may create, as in Kafka.
 pub const PARTITIONS_PER_REQUEST: usize = 10_000;
-/// How many producer ids a broker receives at a time, as in Kafka.
+/// The number of producer ids allocated to a broker at a time, as in Kafka.
 pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 
-/// What is to be appended to the metadata log, and what to answer once it is committed.
+/// The records to append to the metadata log, and the reply to send once they are committed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
-    /// In order; nothing is to be appended if there are none.
+    /// The records in order; empty if nothing changes.
     pub records: Vec<Record>,
-    /// To be given only after the records are committed.
+    /// The reply. Must not be sent before the records are committed.
     pub reply: Reply,
 }
 
-/// What the rules need to know beside the image.
+/// The controller's static inputs, in addition to the image.
 #[derive(Debug, Clone)]
 pub struct Controller {
-    /// The number of the coordinator that decides.
+    /// The id of the coordinator that is the active controller.
     pub id: u32,
-    /// What its configuration file and command line say, by Kafka's names.
+    /// The Kafka-named settings from its configuration file and command line.
     pub at_start: ConfigMap,
-    /// How many partitions the cluster may have; see [`PARTITIONS_PER_SHARD`].
+    /// The cluster's partition limit; see [`PARTITIONS_PER_SHARD`].
     pub partitions_max: usize,
 }
 
 impl Controller {
-    /// Decides one request. `seed` must differ from call to call; topic ids and placement are drawn from it.
+    /// Processes one command. `seed` must differ between calls; topic ids and replica placement are
+    /// derived from it.
     pub fn step(&self, command: Command, image: &Image, seed: u64) -> Decision {
         let mut draft = Draft::new(self, image, seed);
         let reply = match command {
@@ -115,7 +117,7 @@ impl Controller {
         Layers::new(image, None, &self.at_start)
     }
 
-    /// A number of the broker's configuration.
+    /// Returns a numeric broker config.
     fn number<T: TryFrom<i64>>(&self, image: &Image, name: &str) -> Option<T> {
         self.layers(image).number(name)
     }
@@ -125,26 +127,26 @@ impl Controller {
     }
 }
 
-/// A decision in the making: the image with what was decided so far.
+/// A decision under construction: the records so far, and the image with them applied.
 struct Draft<'a> {
     rules: &'a Controller,
     image: Image,
     records: Vec<Record>,
     seed: seed::Seed,
-    /// How many partitions each broker leads, once somebody has asked.
+    /// The number of partitions that each broker leads; computed lazily.
     leaderships: Option<BTreeMap<BrokerId, usize>>,
 }
 
 impl<'a> Draft<'a> {
     fn new(rules: &'a Controller, image: &Image, seed: u64) -> Self {
-        // The log's length goes in, so that a seed that comes again does not bring the same ids again.
+        // Mix in the metadata version so that a repeated seed does not repeat topic ids.
         let seed = seed::Seed::new(seed, image.version());
         Self { rules, image: image.clone(), records: Vec::new(), seed, leaderships: None }
     }
 
-    /// Adds a record and looks at the image with it from now on.
+    /// Adds a record to the decision and applies it to the draft image.
     fn decide(&mut self, record: Record) {
-        self.image.apply(&record).expect("every rule has looked at the image it decides on");
+        self.image.apply(&record).expect("every command is validated against the draft image");
         self.records.push(record);
     }
 
@@ -153,7 +155,7 @@ impl<'a> Draft<'a> {
         let Some(next) = first.checked_add(PRODUCER_ID_BLOCK) else {
             return Err(Refusal::new(
                 ErrorCode::UnknownServerError,
-                "Every producer id has been handed out.",
+                "All producer ids have been allocated.",
             ));
         };
         self.decide(Record::ProducerIdsAllocated { broker, next });
@@ -166,13 +168,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The level that a feature has now.
+    /// Returns the current level of a feature.
     fn level(&self, name: &str) -> i16 {
         if name == FORMATS { self.image.formats() } else { self.image.feature(name).unwrap_or(0) }
     }
 }
 
-/// How often each item of a request is named in it.
+/// Counts the occurrences of each key.
 fn counted<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     let mut counts = BTreeMap::new();
     for key in keys {

@@ -1,4 +1,4 @@
-//! A coordinator's life, from its directory to the last answer.
+//! A coordinator's lifecycle, from opening its data directory to shutdown.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -21,26 +21,28 @@ use crate::links::{Links, Me};
 use crate::node::{Failure, Node};
 use crate::serve::Server;
 
-/// How long a controller that stops lets another one take over.
+/// How long a stopping controller waits for leadership to transfer.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// How long a port that is in use is asked for again, and how often.
+/// How long to retry binding a port that is in use.
 const PORT_PATIENCE: Duration = Duration::from_secs(5);
 const PORT_PAUSE: Duration = Duration::from_millis(10);
 
-/// What a coordinator says while it starts.
+/// A startup progress event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// It listens here.
+    /// The coordinator is listening on this address.
     Listening(SocketAddr),
-    /// It knows its cluster, by this id, and has its log.
+    /// The coordinator has joined the cluster with this ID and opened its log.
     Joined(String),
 }
 
-/// Runs a coordinator on a thread of its own until it is told to stop. `on_ready` is called once it listens.
+/// Runs a coordinator on its own thread until shutdown is requested. Calls `on_ready` once it is
+/// listening.
 ///
 /// # Errors
-/// [`StartError`] says why it does not run, or no longer.
+/// Fails if the configuration or data directory is unusable, the address cannot be bound, or a
+/// fatal error occurs while running.
 pub fn run(
     config: CoordinatorConfig,
     on_ready: impl Fn(SocketAddr) + Send + Sync + 'static,
@@ -48,8 +50,9 @@ pub fn run(
     run_here(config, Arc::new(on_ready))
 }
 
-/// The coordinator itself. What is generic, or a future that only others poll, is compiled in each program that uses it:
-/// this is neither, and so the coordinator is compiled once.
+/// The non-generic body of [`run`]. Generic functions and futures polled elsewhere are compiled
+/// into every binary that uses them; this boundary ensures that the coordinator is compiled only
+/// once.
 fn run_here(
     config: CoordinatorConfig,
     on_ready: Arc<dyn Fn(SocketAddr) + Send + Sync>,
@@ -69,10 +72,11 @@ fn run_here(
     ended.map_err(StartError::Machine)?.into_iter().collect()
 }
 
-/// Runs one on any world: simulations run many. Ends when the world is told to stop.
+/// Runs a coordinator on the given `World` until that world stops. Simulations use this to run many
+/// coordinators.
 ///
 /// # Errors
-/// [`StartError`].
+/// Fails for the same reasons as [`run`].
 pub fn serve(
     world: World,
     config: CoordinatorConfig,
@@ -81,7 +85,7 @@ pub fn serve(
     served_here(world, config, Box::new(say))
 }
 
-/// See [`run_here`].
+/// The non-generic body of [`serve`]; see [`run_here`].
 fn served_here(
     world: World,
     config: CoordinatorConfig,
@@ -99,15 +103,16 @@ async fn serve_disks(
     Ok(())
 }
 
-/// Why a coordinator ended that has not failed.
+/// The reason that a coordinator stopped without an error.
 enum End {
-    /// It was told to.
+    /// Shutdown was requested.
     Stopped,
-    /// Its disk had forgotten something without noticing, and is not believed any more: it begins anew.
+    /// The disk has silently lost entries. The coordinator restarts with a new disk ID.
     Forgotten,
 }
 
-/// The listener of a process that was killed outlives it, until the kernel has taken its io_uring apart.
+/// Binds the address, with retries: the listener of a killed process survives until the kernel has
+/// torn down its io_uring.
 async fn listen(world: &World, address: SocketAddr) -> Result<Listener, StartError> {
     let deadline = world.now() + PORT_PATIENCE;
     loop {
@@ -121,7 +126,7 @@ async fn listen(world: &World, address: SocketAddr) -> Result<Listener, StartErr
     }
 }
 
-/// Serves as the disk that the directory is now.
+/// Runs the coordinator under the directory's current disk ID.
 async fn serve_disk(
     world: &World,
     config: &CoordinatorConfig,
@@ -169,7 +174,7 @@ async fn serve_disk(
     outcome
 }
 
-/// The log of the cluster that this disk is of, found if it is of none yet.
+/// Opens the log, first discovering and joining a cluster if the disk belongs to none.
 async fn open(
     world: &World,
     config: &CoordinatorConfig,
@@ -223,7 +228,7 @@ async fn lead_or_follow(
     Ok(end)
 }
 
-/// An address whose port was left to the system, with the port that it gave.
+/// Replaces port 0 in `named` with the port assigned by the operating system.
 fn with_port(named: &str, port: u16) -> String {
     match named.strip_suffix(":0") {
         Some(host) => format!("{host}:{port}"),

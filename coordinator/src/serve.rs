@@ -1,4 +1,5 @@
-//! What others ask of a coordinator: one connection after the other, answers in any order.
+//! The coordinator's server: accepts connections and handles requests, whose responses may be sent
+//! in any order.
 
 mod brokers;
 mod members;
@@ -26,60 +27,60 @@ use crate::consensus::Message;
 use crate::controller::{Controller, NoAnswer};
 use crate::links::Me;
 
-/// Requests of one connection that are being served.
+/// Maximum number of concurrent requests per connection.
 const IN_FLIGHT_MAX: u64 = 64;
-/// Answers that wait for the network.
+/// Maximum number of queued responses per connection.
 const ANSWERS_MAX: usize = 128;
-/// Frames before a hello are small.
+/// Maximum frame size before the handshake.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 const CONNECTIONS_MAX: usize = 4_096;
-/// Memory for requests that are larger than a greeting, over all connections.
+/// Memory budget, shared by all connections, for requests larger than `HANDSHAKE_BYTES_MAX`.
 const LARGE_BYTES_MAX: u64 = 256 << 20;
-/// How long a request may be on its way.
+/// Timeout for receiving the rest of a frame once it has started.
 const ARRIVAL_MAX: Duration = Duration::from_secs(30);
-/// How long a member may take to prove that it is one.
+/// Timeout for the mutual TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 64 << 10;
 
-/// What all connections share.
+/// State shared by all connections.
 pub(crate) struct Server {
     pub(crate) world: World,
     pub(crate) me: Rc<Me>,
-    /// Connections end when it closes.
+    /// Closing this gate ends all connections.
     gate: Gate,
-    /// Nothing as long as the coordinator is of no cluster.
+    /// `None` until the coordinator has joined a cluster.
     pub(crate) controller: RefCell<Option<Rc<Controller>>>,
     connections: Cell<usize>,
     large: Semaphore,
-    /// Whose turn it is to compute a step of a TLS handshake.
+    /// Serializes the CPU-heavy steps of TLS handshakes.
     handshakes: Semaphore,
-    /// Those that have not finished it.
+    /// Limits the connections that have not completed the TLS handshake.
     strangers: Lobby,
     next_connection: Cell<u64>,
-    /// The last snapshot that was made for followers.
+    /// The most recent metadata snapshot encoded for brokers.
     snapshot: RefCell<Option<Cut>>,
-    /// The last snapshot file that was read for another coordinator.
+    /// The most recent snapshot file read for another coordinator, with its index.
     file: RefCell<Option<(u64, Bytes)>>,
 }
 
-/// A snapshot in the batches that followers get.
+/// A metadata snapshot encoded as batches for brokers.
 #[derive(Clone)]
 struct Cut {
     version: Offset,
     batches: Rc<Vec<Bytes>>,
 }
 
-/// An answer: its head, and what follows it.
+/// A response frame: its head and its payload.
 struct Answer {
     head: Bytes,
     payload: Vec<Bytes>,
 }
 
-/// Why a request has no answer of its own.
+/// An error that is sent instead of a response.
 enum Fault {
-    /// The request cannot be read.
+    /// The request is malformed.
     Frame(FrameError),
-    /// It is refused, in words.
+    /// The request is rejected with an error code and a message.
     Refused(ErrorCode, String),
 }
 
@@ -130,7 +131,9 @@ impl Server {
         }
     }
 
-    /// The halves of a connection, and as whom the other side may speak; nothing if the other side does not prove that it is a member.
+    /// Performs the TLS handshake, if configured. Returns the connection's halves and the node
+    /// identities that the peer may claim, or `None` if the peer fails to authenticate as a cluster
+    /// node.
     async fn open(&self, stream: Stream) -> Option<(Receiver, Sender, Nodes)> {
         let Some(members) = &self.me.members else {
             let (receiver, sender) = stream.split();
@@ -146,7 +149,7 @@ impl Server {
                 return Some((Receiver::Tls(receiver), Sender::Tls(sender), nodes));
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_elapsed) => "it takes too long".to_owned(),
+            Err(_elapsed) => "the TLS handshake timed out".to_owned(),
         };
         tracing::info!(%peer, reason, "connection closed: not a member of the cluster");
         None
@@ -184,13 +187,13 @@ impl Server {
             .ok_or_else(|| Fault::Refused(ErrorCode::NotController, String::new()))
     }
 
-    /// The level that the cluster's formats are at, as far as this coordinator knows.
+    /// The cluster's format level according to this coordinator's metadata.
     fn formats(&self) -> i16 {
         let controller = self.controller.borrow();
         controller.as_ref().map_or(formats::FIRST, |it| it.node.state.borrow().image.formats())
     }
 
-    /// Says who is the controller, for this coordinator is not.
+    /// A `NOT_CONTROLLER` error that carries the controller's address, if known.
     fn elsewhere(&self) -> Fault {
         let controller = self.controller.borrow();
         let address = controller.as_ref().and_then(|it| it.node.controller_address());
@@ -208,20 +211,20 @@ impl Server {
             NoAnswer::NeedsFormats(level) => Fault::Refused(
                 ErrorCode::UnsupportedVersion,
                 format!(
-                    "this needs formats of level {level}: allow them with 'corelog cluster finalize'"
+                    "this requires format level {level}: enable it with 'corelog cluster finalize'"
                 ),
             ),
         }
     }
 }
 
-/// One connection.
+/// An inbound connection.
 #[derive(Clone)]
 struct Connection {
     server: Rc<Server>,
     number: u64,
     answers: Rc<Queue<Answer>>,
-    /// As whom the other side may speak.
+    /// The node identities that the peer's certificate allows it to claim.
     nodes: Rc<Nodes>,
 }
 
@@ -242,14 +245,15 @@ impl Connection {
         }
     }
 
-    /// The next whole frame; `None` when the connection ends, or takes too long over one.
+    /// Reads the next complete frame. Returns `None` if the connection closes or the frame times
+    /// out.
     async fn next_frame(
         &self,
         receiver: &mut Receiver,
         buffer: &mut BytesMut,
         most: usize,
     ) -> Result<Option<Bytes>, FrameError> {
-        // Silence between frames costs nothing.
+        // An idle connection has no timeout.
         while buffer.is_empty() {
             buffer.reserve(READ_BYTES);
             if !matches!(receiver.read_buf(buffer).await, Ok(1..)) {
@@ -276,8 +280,8 @@ impl Connection {
         self.server.world.timeout(ARRIVAL_MAX, arriving).await.unwrap_or(Ok(None))
     }
 
-    /// Takes one frame: at once if it wants no answer, beside the others if it does. Who has greeted said up to which level it
-    /// knows the cluster's formats.
+    /// Handles one frame: Raft messages and the handshake inline, other requests concurrently.
+    /// After the handshake, `greeted` holds the highest format level that the peer supports.
     async fn take(
         &self,
         bytes: &Bytes,
@@ -304,7 +308,7 @@ impl Connection {
                 drop(state);
                 match checked.map_err(impostor) {
                     Ok(()) => controller.node.receive(message),
-                    // It expects no answer.
+                    // Raft messages get no response, so close the connection instead.
                     Err(_told) => self.answers.close(),
                 }
             }
@@ -320,7 +324,7 @@ impl Connection {
             return Ok(());
         }
         let Some(formats_known) = *greeted else {
-            let message = "the first frame must be a hello".to_owned();
+            let message = "the first frame must be a handshake".to_owned();
             let refused = Fault::Refused(ErrorCode::InvalidRequest, message);
             self.answer(correlation, Err(refused)).await;
             return Ok(());
@@ -348,18 +352,18 @@ impl Connection {
             let refusal = Refusal { code, message: &message };
             let mut encoder = Encoder::new();
             let head = refusal.encode(correlation, &mut encoder);
-            let head = Bytes::copy_from_slice(head.expect("a refusal is small"));
+            let head = Bytes::copy_from_slice(head.expect("an error response fits in a frame"));
             Answer { head, payload: Vec::new() }
         });
-        // Whoever asked may be gone.
+        // The connection may already be closed.
         drop(self.answers.push(answer).await);
     }
 
-    /// Answers a hello; says also which level of formats the other knows.
+    /// Handles the handshake. Also returns the highest format level that the peer supports.
     fn hello(&self, frame: &Frame<'_>) -> Result<(Answer, i16), Fault> {
         let hello = hello::Request::read(frame)?;
         let Some(version) = hello.common_version(VERSION, VERSION) else {
-            let message = format!("this coordinator speaks version {VERSION}");
+            let message = format!("this coordinator supports only protocol version {VERSION}");
             return Err(Fault::Refused(ErrorCode::UnsupportedVersion, message));
         };
         let cluster_id = self.server.me.cluster_id.borrow();
@@ -412,19 +416,19 @@ impl Connection {
             | Kind::ReplicaFetch
             | Kind::KafkaCall => Err(Fault::Refused(
                 ErrorCode::MismatchedEndpointType,
-                "this is a coordinator: ask a broker".to_owned(),
+                "this is a coordinator: send this request to a broker".to_owned(),
             )),
         }
     }
 }
 
-/// A member speaks as another one than its certificate is for.
+/// The error for a peer that claims a node identity not covered by its certificate.
 fn impostor(reason: String) -> Fault {
-    tracing::warn!(reason, "a member speaks as another");
+    tracing::warn!(reason, "request rejected: the claimed node ID does not match the peer's certificate");
     Fault::Refused(ErrorCode::ClusterAuthorizationFailed, reason)
 }
 
-/// A request whose fields cannot be.
+/// The error for a request with invalid field values.
 fn wrong(what: &str) -> Fault {
     Fault::Refused(ErrorCode::InvalidRequest, what.to_owned())
 }
@@ -435,7 +439,7 @@ fn head(
     Ok(Bytes::copy_from_slice(encode(&mut Encoder::new())?))
 }
 
-/// An answer without a payload.
+/// Encodes a response without a payload.
 fn plain(
     encode: impl for<'e> FnOnce(&'e mut Encoder) -> Result<&'e [u8], FrameError>,
 ) -> Result<Answer, Fault> {

@@ -1,8 +1,9 @@
-//! What the decisions up to one entry have led to, as a file: the cluster's metadata and the quorum's members.
+//! Raft snapshot files: the cluster's metadata and the quorum's membership as of one entry.
 //!
-//! `<dir>/snapshots/<index>` holds, little-endian, a header, the members, and the batches of a metadata snapshot
-//! (`docs/format.md` 6); a CRC-32C over everything ends it. The newest two are kept, and the log from the older one on,
-//! so that the newest may be damaged without a loss. Other coordinators are sent the file as it is.
+//! `<dir>/snapshots/<index>` contains, in little-endian, a header, the membership, the batches of a
+//! metadata snapshot (`docs/format.md` 6), and a CRC-32C over all of these. The two newest
+//! snapshots are kept, along with the log from the older one onward, so damage to the newest loses
+//! no data. The file is sent to other coordinators unchanged.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,33 +21,33 @@ use crate::members::{ADDRESS_BYTES_MAX, Member, Members};
 
 const MAGIC: &[u8; 8] = b"CORELOGQ";
 const VERSION: u32 = 1;
-/// The largest file: some hundred bytes for each of a million partitions.
+/// Maximum file size: a few hundred bytes for each of a million partitions.
 pub(crate) const FILE_BYTES_MAX: usize = 256 << 20;
-/// Far more than a quorum ever has.
+/// Decoding limit, far above any real quorum size.
 const MEMBERS_MAX: usize = 64;
 
-/// The state after one entry.
+/// The state after applying the log up to one entry.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Snapshot {
-    /// The entry.
+    /// The index of the last included entry.
     pub(crate) index: u64,
-    /// Its term.
+    /// The term of that entry.
     pub(crate) term: u64,
     pub(crate) members: Members,
-    /// The image's version, and the records that build it.
+    /// The metadata image's version; `records` rebuild the image.
     pub(crate) version: Offset,
     pub(crate) records: Vec<Record>,
 }
 
-/// Why bytes are no snapshot.
+/// An error from decoding a snapshot file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a damaged snapshot: {0}")]
 pub(crate) struct Damaged(&'static str);
 
-/// Writes the state after entry `index` as a file's bytes.
+/// Encodes the state after entry `index` as a snapshot file.
 ///
 /// # Errors
-/// The metadata does not fit a batch.
+/// Fails if the metadata does not fit in a batch.
 pub(crate) fn encode(
     (index, term): (u64, u64),
     members: &Members,
@@ -77,17 +78,17 @@ pub(crate) fn encode(
     Ok(out)
 }
 
-/// Reads a file's bytes.
+/// Decodes a snapshot file.
 ///
 /// # Errors
-/// [`Damaged`].
+/// Fails if the file is truncated, corrupt or of an unknown version.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, Damaged> {
     let short = |_| Damaged("it ends early");
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or(Damaged("it ends early"))?;
     if crc32c(body) != u32::from_le_bytes(*crc) {
         return Err(Damaged("its checksum is wrong"));
     }
-    let mut rest = body.strip_prefix(MAGIC).ok_or(Damaged("it is something else"))?;
+    let mut rest = body.strip_prefix(MAGIC).ok_or(Damaged("its magic number is wrong"))?;
     if rest.try_get_u32_le().map_err(short)? != VERSION {
         return Err(Damaged("another release wrote it"));
     }
@@ -126,7 +127,7 @@ fn count(rest: &mut &[u8], most: usize) -> Result<usize, Damaged> {
     if count <= most { Ok(count) } else { Err(Damaged("a list is too long")) }
 }
 
-/// The directory of snapshots.
+/// The snapshot directory.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     world: World,
@@ -145,12 +146,12 @@ impl Snapshots {
         self.dir.join(index.to_string())
     }
 
-    /// Stores a snapshot; durable when it returns.
+    /// Durably stores a snapshot.
     pub(crate) async fn write(&self, index: u64, bytes: Vec<u8>) -> io::Result<()> {
         self.world.disk().replace(self.path(index), bytes).await
     }
 
-    /// The file's bytes; `None` if there is none.
+    /// Reads a snapshot file, or returns `None` if it does not exist.
     pub(crate) async fn read(&self, index: u64) -> io::Result<Option<Bytes>> {
         if !self.world.disk().exists(self.path(index)).await? {
             return Ok(None);
@@ -159,7 +160,7 @@ impl Snapshots {
         Ok(Some(Bytes::from(bytes)))
     }
 
-    /// Removes every file but those of `kept`.
+    /// Removes all files except the snapshots listed in `kept`.
     pub(crate) async fn keep(&self, kept: &[u64]) -> io::Result<()> {
         for name in self.world.disk().list(&self.dir).await? {
             if !name.parse::<u64>().is_ok_and(|index| kept.contains(&index)) {

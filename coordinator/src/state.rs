@@ -1,5 +1,5 @@
-//! What the committed entries have led to: the cluster's metadata, the quorum's members, and the newest records for those
-//! who follow.
+//! The state machine built from committed entries: the cluster's metadata, the quorum's membership,
+//! and recent records for brokers to fetch.
 
 use std::collections::VecDeque;
 
@@ -12,24 +12,24 @@ use crate::members::Members;
 use crate::raft_log::Entry;
 use crate::snapshot::Snapshot;
 
-/// Bytes of records kept for followers; who is further behind gets a snapshot.
+/// Bytes of recent records retained for brokers. A broker that is further behind gets a snapshot.
 const HISTORY_BYTES_MAX: usize = 16 << 20;
 
-/// The state after one entry.
+/// The state after applying the log up to one entry.
 #[derive(Default)]
 pub(crate) struct State {
-    /// The entry, and its term.
+    /// Index and term of the last applied entry.
     pub(crate) at: (u64, u64),
     pub(crate) image: Image,
     pub(crate) members: Members,
-    /// Whoever has applied the records below knows the level of the cluster's formats.
+    /// The metadata version from which the current format level is visible.
     pub(crate) formats_since: Offset,
-    /// Batches as followers get them, each with the version at which it begins.
+    /// Recent batches as sent to brokers, each with its starting metadata version.
     history: VecDeque<(Offset, Bytes)>,
     history_bytes: usize,
 }
 
-/// An entry that cannot follow what was decided before. No member can go on from it.
+/// A committed entry that cannot be applied to the current state. This is fatal for every node.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index} of the metadata cannot be applied: {reason}")]
 pub(crate) struct Unfit {
@@ -38,7 +38,7 @@ pub(crate) struct Unfit {
 }
 
 impl State {
-    /// The state that a snapshot holds.
+    /// Restores the state from a snapshot.
     pub(crate) fn restore(snapshot: Snapshot) -> Result<Self, Unfit> {
         let Snapshot { index, term, members, version, records } = snapshot;
         let image = Image::restore(version, &records)
@@ -47,7 +47,8 @@ impl State {
         Ok(Self { at: (index, term), image, members, formats_since, ..Self::default() })
     }
 
-    /// Takes in a decision. One without records is what a new leader begins with.
+    /// Applies an entry of metadata records. An empty entry is a no-op, such as a new leader's
+    /// first entry.
     pub(crate) fn decide(&mut self, entry: &Entry) -> Result<(), Unfit> {
         if !entry.data.is_empty() {
             let unfit = |reason: &dyn std::fmt::Display| Unfit {
@@ -57,7 +58,8 @@ impl State {
             let batch = RawBatch(&entry.data).check().map_err(|error| unfit(&error))?;
             let records = log::read_batch(&batch).map_err(|error| unfit(&error))?;
             let start = self.image.version();
-            // On a copy, which shares everything: a decision counts whole or not at all.
+            // Apply to a cheap, structurally shared copy, so that the entry takes effect
+            // atomically.
             let mut image = self.image.clone();
             image.apply_all(&records).map_err(|error| unfit(&error))?;
             if image.formats() != self.image.formats() {
@@ -84,8 +86,9 @@ impl State {
         }
     }
 
-    /// The batches from the one that holds `version` on, at most `bytes_max` bytes but at least one, and the versions
-    /// where they begin and end. `None` if they are gone, or `version` is none that there ever was.
+    /// Returns the batches starting with the one that contains `version`, and the version range
+    /// that they cover. Returns at most `bytes_max` bytes, but at least one batch. Returns `None`
+    /// if those batches are no longer retained or `version` does not exist.
     pub(crate) fn since(
         &self,
         version: Offset,
@@ -110,7 +113,7 @@ impl State {
     }
 }
 
-/// The bytes of a decision, as its entry holds them.
+/// Encodes metadata records as the data of a Raft entry.
 pub(crate) fn decision(records: &[Record], now_ms: i64) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     log::write_batch(records, now_ms, &mut bytes).map_err(std::io::Error::other)?;

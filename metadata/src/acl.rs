@@ -1,8 +1,9 @@
-//! Rules that say who may do what (Kafka's ACLs), and how they decide.
+//! Kafka ACLs and their evaluation.
 //!
-//! Any rule that denies wins over any that allows, whatever their patterns are. A rule that allows to read, write,
-//! delete or alter allows to describe as well, and one that allows to alter configs, to describe them; one that denies
-//! denies only what it names. A literal `*` means every name; a *prefix* `*` means names that begin with an asterisk.
+//! A matching deny ACL overrides any allow ACL, regardless of pattern. Allowing Read, Write, Delete
+//! or Alter implies Describe, and allowing AlterConfigs implies DescribeConfigs; a deny ACL implies
+//! nothing. A literal `*` matches every name, whereas a *prefix* `*` matches only names that start
+//! with an asterisk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,14 +17,14 @@ mod host;
 pub use filter::{AclFilter, PatternFilter};
 pub use host::AddressRange;
 
-/// Names every resource of a kind, every host, and after `User:` every user.
+/// The wildcard for resource names and hosts, and for users after `User:`.
 pub const ANY: &str = "*";
-/// The only resource of the kind [`ResourceType::Cluster`].
+/// The name of the only [`ResourceType::Cluster`] resource.
 pub const CLUSTER: &str = "kafka-cluster";
-/// Whom a rule about everybody names.
+/// The principal that matches all users.
 const EVERYBODY: &str = "User:*";
 
-/// Gives an enum Kafka's number for each variant, and the word that Kafka's tools have for it.
+/// Defines an enum with Kafka's numeric code and a display name for each variant.
 macro_rules! numbered {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $code:literal $variant:ident $word:literal;)* }) => {
         $(#[$meta])*
@@ -33,17 +34,17 @@ macro_rules! numbered {
         }
 
         impl $name {
-            /// All there are, by number.
+            /// All variants, in numeric order.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// Kafka's number.
+            /// Returns Kafka's numeric code.
             pub const fn code(self) -> i8 {
                 match self {
                     $(Self::$variant => $code,)*
                 }
             }
 
-            /// What a number stands for; `None` if it stands for none of these.
+            /// Returns the variant for a numeric code, or `None` if the code is unknown.
             pub const fn new(code: i8) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)*
@@ -51,7 +52,7 @@ macro_rules! numbered {
                 }
             }
 
-            /// The word for it, as people type it.
+            /// Returns the name used on the command line.
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)*
@@ -68,11 +69,11 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What kinds of things rules are about.
+    /// The type of resource that an ACL applies to.
     ResourceType {
         /// A topic and its records.
         2 Topic "topic";
-        /// A consumer group, of whatever protocol.
+        /// A group of any protocol.
         3 Group "group";
         /// The cluster as a whole.
         4 Cluster "cluster";
@@ -86,141 +87,141 @@ numbered! {
 }
 
 numbered! {
-    /// What somebody may want to do.
+    /// An operation that an ACL allows or denies.
     Operation {
-        /// Everything.
+        /// All operations.
         2 All "all";
-        /// Read records; be a member of a group.
+        /// Read records, or join a group.
         3 Read "read";
         /// Write records; use a transactional id.
         4 Write "write";
         /// Create topics.
         5 Create "create";
-        /// Delete.
+        /// Delete the resource.
         6 Delete "delete";
-        /// Change.
+        /// Modify the resource.
         7 Alter "alter";
-        /// Know that it is there, and what it is like.
+        /// List or describe the resource.
         8 Describe "describe";
-        /// What brokers do among themselves.
+        /// Send inter-broker requests.
         9 ClusterAction "cluster-action";
         /// Read configs.
         10 DescribeConfigs "describe-configs";
         /// Change configs.
         11 AlterConfigs "alter-configs";
-        /// Write as an idempotent producer. Whoever may write to any topic may do that, too.
+        /// Write as an idempotent producer. Also granted by Write on any topic.
         12 IdempotentWrite "idempotent-write";
         /// Create delegation tokens.
         13 CreateTokens "create-tokens";
         /// List delegation tokens.
         14 DescribeTokens "describe-tokens";
-        /// Take part in transactions that others coordinate.
+        /// Participate in externally coordinated two-phase commit.
         15 TwoPhaseCommit "two-phase-commit";
     }
 }
 
 numbered! {
-    /// What a rule says.
+    /// Whether an ACL allows or denies an operation.
     Permission {
-        /// No, whatever other rules say.
+        /// Denies the operation, overriding any allow ACL.
         2 Deny "deny";
-        /// Yes, if no rule denies.
+        /// Allows the operation unless another ACL denies it.
         3 Allow "allow";
     }
 }
 
 numbered! {
-    /// How the name in a rule is meant.
+    /// How an ACL's resource name is matched.
     Pattern {
-        /// Exactly this name, or every name if it is `*`.
+        /// Matches exactly this name, or every name if it is `*`.
         3 Literal "literal";
-        /// Every name that begins so.
+        /// Matches every name with this prefix.
         4 Prefixed "prefixed";
     }
 }
 
-/// One rule.
+/// One ACL: a resource pattern and an access control entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
-    /// What kind of thing it is about.
+    /// The resource type.
     pub resource: ResourceType,
-    /// How the name is meant.
+    /// How `name` is matched.
     pub pattern: Pattern,
-    /// The name, or how names begin.
+    /// The resource name or prefix.
     pub name: String,
-    /// Who, what and whether.
+    /// The principal, host, operation and permission.
     pub entry: Entry,
 }
 
-/// What a rule says about a resource.
+/// An access control entry: the part of an ACL that is independent of the resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
-    /// Whom it is about, such as `User:alice`; `User:*` is everybody.
+    /// The principal, such as `User:alice`; `User:*` matches all users.
     pub principal: String,
     /// The client's IP address, a range of addresses in CIDR notation, or `*` for any.
     pub host: String,
-    /// What they want to do.
+    /// The operation.
     pub operation: Operation,
-    /// Whether they may.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
-/// Who wants to do something.
+/// The client whose request is being authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subject<'a> {
-    /// Such as `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub principal: &'a str,
-    /// The address they connect from.
+    /// The client's IP address.
     pub host: &'a str,
 }
 
-/// What rules come to.
+/// The result of evaluating the ACLs for one operation on one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict<'a> {
-    /// This rule denies it.
+    /// Denied by this ACL.
     Denied(Found<'a>),
-    /// This rule allows it, and none denies it.
+    /// Allowed by this ACL and not denied by any other.
     Allowed(Found<'a>),
-    /// There are rules about the resource, and none of them is about this.
+    /// The resource has ACLs, but none matches the subject and operation.
     NoneFits,
-    /// There is no rule about the resource at all.
+    /// The resource has no ACLs.
     NoRule,
 }
 
-/// A rule that was found for a resource.
+/// A borrowed ACL that matched a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Found<'a> {
-    /// How its name is meant.
+    /// The ACL's pattern type.
     pub pattern: Pattern,
-    /// Its name.
+    /// The topic name.
     pub name: &'a str,
-    /// What it says.
+    /// The ACL's access control entry.
     pub entry: &'a Entry,
 }
 
-/// Rules about resources of one kind, and with names of one kind, by name.
+/// The entries for one resource type and pattern type, keyed by resource name.
 type ByName = BTreeMap<String, BTreeSet<Entry>>;
 
-/// All rules of a cluster.
+/// All ACLs of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acls {
-    /// Without empty sets, so that equal rules are equal.
+    /// Never contains empty collections, so that equal ACL sets compare equal.
     rules: BTreeMap<(ResourceType, Pattern), ByName>,
     count: usize,
 }
 
 impl Acls {
-    /// How many there are.
+    /// Returns the number of ACLs.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
+    /// Whether there are no ACLs.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Every rule, in an order that is always the same.
+    /// Iterates over all ACLs in a deterministic order.
     pub fn iter(&self) -> impl Iterator<Item = Acl> {
         self.rules.iter().flat_map(|(&(resource, pattern), by_name)| {
             by_name.iter().flat_map(move |(name, entries)| {
@@ -234,21 +235,21 @@ impl Acls {
         })
     }
 
-    /// Whether this very rule is there.
+    /// Whether exactly this ACL exists.
     pub fn contains(&self, acl: &Acl) -> bool {
         let by_name = self.rules.get(&(acl.resource, acl.pattern));
         let entries = by_name.and_then(|by_name| by_name.get(&acl.name));
         entries.is_some_and(|entries| entries.contains(&acl.entry))
     }
 
-    /// Adds a rule; nothing happens if it is there.
+    /// Adds an ACL. Does nothing if it already exists.
     pub fn insert(&mut self, acl: &Acl) {
         let by_name = self.rules.entry((acl.resource, acl.pattern)).or_default();
         let is_new = by_name.entry(acl.name.clone()).or_default().insert(acl.entry.clone());
         self.count += usize::from(is_new);
     }
 
-    /// Removes a rule; nothing happens if it is not there.
+    /// Removes an ACL. Does nothing if it does not exist.
     pub fn remove(&mut self, acl: &Acl) {
         let key = (acl.resource, acl.pattern);
         let Some(by_name) = self.rules.get_mut(&key) else { return };
@@ -262,7 +263,7 @@ impl Acls {
         }
     }
 
-    /// What the rules say to somebody who wants to do something with the resource of this name.
+    /// Evaluates whether `subject` may perform `operation` on the named resource.
     pub fn decide(
         &self,
         subject: Subject<'_>,
@@ -288,7 +289,7 @@ impl Acls {
         verdict
     }
 
-    /// The rules whose pattern fits a name.
+    /// Iterates over the entries whose resource pattern matches `name`.
     fn about(
         &self,
         resource: ResourceType,
@@ -307,7 +308,8 @@ impl Acls {
     }
 }
 
-/// Those whose key is how `name` begins, the longest first. Looks at few others, however long the name is.
+/// Returns the entries whose key is a prefix of `name`, longest first. Visits few other keys,
+/// regardless of the name's length.
 fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<Entry>)> {
     let mut found = Vec::new();
     let mut last = Bound::Included(name);
@@ -317,7 +319,7 @@ fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<E
             found.push((key.as_str(), entries));
             Bound::Excluded(key.as_str())
         } else {
-            // Whatever lies between the two begins otherwise.
+            // No key between the common prefix and `key` can be a prefix of `name`.
             Bound::Included(&name[..name.floor_char_boundary(common)])
         };
     }
@@ -325,13 +327,13 @@ fn prefixes<'a>(by_name: &'a ByName, name: &str) -> Vec<(&'a str, &'a BTreeSet<E
 }
 
 impl Entry {
-    /// Whether it is about somebody.
+    /// Whether the entry's principal and host match `subject`.
     fn is_about(&self, subject: Subject<'_>) -> bool {
         (self.principal == subject.principal || self.principal == EVERYBODY)
             && (self.host == ANY || host::matches(&self.host, subject.host))
     }
 
-    /// Whether it says anything about an operation.
+    /// Whether the entry applies to `operation`, directly or by implication.
     fn covers(&self, operation: Operation) -> bool {
         self.operation == Operation::All
             || self.operation == operation
@@ -340,7 +342,7 @@ impl Entry {
 }
 
 impl Operation {
-    /// Whether who may do this may also do the other.
+    /// Whether allowing this operation also allows `other`.
     pub const fn implies(self, other: Self) -> bool {
         match other {
             Self::Describe => matches!(self, Self::Read | Self::Write | Self::Delete | Self::Alter),
@@ -351,7 +353,7 @@ impl Operation {
 }
 
 impl ResourceType {
-    /// What can be allowed or denied on it, in the order of numbers.
+    /// Returns the operations that apply to this resource type, in numeric order.
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe,
@@ -379,7 +381,7 @@ impl ResourceType {
 }
 
 impl fmt::Display for Acl {
-    /// As in `allow User:alice write on topic orders`.
+    /// Formats the ACL like `allow User:alice write on topic orders`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { resource, pattern, name, entry } = self;
         let Entry { principal, host, operation, permission } = entry;
@@ -394,7 +396,7 @@ impl fmt::Display for Acl {
 }
 
 impl Found<'_> {
-    /// The whole rule; `resource` is what was asked about.
+    /// Converts to an owned [`Acl`]. `resource` is the resource type that was authorized.
     pub fn to_acl(self, resource: ResourceType) -> Acl {
         let Self { pattern, name, entry } = self;
         Acl { resource, pattern, name: name.to_owned(), entry: entry.clone() }

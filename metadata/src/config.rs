@@ -1,14 +1,15 @@
-//! Topic, broker and group configs: their names, defaults, limits and meaning, and which of several settings counts.
+//! Topic, broker and group configs: names, defaults, valid ranges, documentation and precedence.
 //!
-//! The names, types, defaults, ranges and messages are Kafka's (4.4), so that tools which read a config back and
-//! compare it find what they wrote; `metadata/tests/settings.rs` holds the tables against Kafka's own list, and against
-//! the code that reads each config. What a topic does not set comes from the broker, under the broker's name for it: a
-//! topic's `retention.ms` is a broker's `log.retention.ms`, or its `log.retention.hours`.
+//! Names, types, defaults, ranges and error messages match Kafka 4.4, so tools that read a config
+//! back see what they wrote. `protocol/tests/settings.rs` checks the tables against Kafka's list
+//! and against the code that reads each config. A topic config that is not set falls back to its
+//! broker synonym: `retention.ms` falls back to `log.retention.ms`, then `log.retention.hours`.
 
-/// Writes a table: `name: kind = default, check, change, listing below [broker's config * scale, ...] => doc;`
+/// Defines a config table. Each row is `name: kind = default, check, change, listing below [broker
+/// synonym * scale, ...] => doc;`
 ///
-/// What stands behind the arrow says what the config does here: a sentence, or `ignored` and why it does nothing, or
-/// `key`, the key of the configuration file that is used instead, and a sentence.
+/// The part after the arrow describes the config's effect in Corelog: a sentence; or `ignored` and
+/// the reason; or `key`, the configuration file key that replaces it, and a sentence.
 macro_rules! keys {
     (@default null) => { None };
     (@default $text:literal) => { Some($text) };
@@ -70,47 +71,47 @@ pub use value::{
 };
 pub use value::{canonical, list_items};
 
-/// The longest value of one config, in UTF-16 units as Kafka counts.
+/// The maximum length of a config value, in UTF-16 code units as in Kafka.
 pub const VALUE_UNITS_MAX: usize = 32_767;
 
-/// One config that a topic, a broker or a group knows.
+/// The definition of one topic, broker or group config.
 #[derive(Debug)]
 pub struct ConfigKey {
-    /// Its name on the wire.
+    /// The config name.
     pub name: &'static str,
-    /// The shape of its values.
+    /// The value type.
     pub kind: Kind,
-    /// What counts if nobody sets it; `None` is Kafka's null.
+    /// The default value; `None` is Kafka's null.
     pub default: Option<&'static str>,
-    /// Which values of that shape are allowed.
+    /// The constraint on valid values.
     pub check: Check,
-    /// For a topic's or a group's config, the broker's configs that stand below it; the first that is set counts.
+    /// For a topic or group config, the broker configs to fall back to, in order of precedence.
     pub synonyms: &'static [Synonym],
-    /// Whether and where it can be changed while the broker runs.
+    /// Whether and at which scope the config can be changed at runtime.
     pub change: Change,
-    /// Whether it is listed when nobody has set it.
+    /// Whether the config is listed when it is not set.
     pub listing: Listing,
-    /// Whether anything depends on it.
+    /// Whether the config has an effect in Corelog.
     pub effect: Effect,
-    /// What it does here, in a sentence. Says so if it is accepted and has no effect.
+    /// One sentence of documentation, which also states if the config has no effect.
     pub doc: &'static str,
 }
 
 impl ConfigKey {
-    /// Whether its value is a secret, which is never shown.
+    /// Whether the value is a secret that must never be shown.
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password
     }
 }
 
 impl PartialEq for ConfigKey {
-    /// Two entries of the tables are one config if they have one name.
+    /// Compares configs by name only.
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
 }
 
-/// The shape of a config's values.
+/// The type of a config's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// `true` or `false`.
@@ -125,7 +126,7 @@ pub enum Kind {
     Long,
     /// A floating-point number.
     Double,
-    /// Texts between commas.
+    /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
@@ -134,7 +135,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The number of the type in a DescribeConfigs response (KIP-569).
+    /// Returns the type's code in a DescribeConfigs response (KIP-569).
     pub const fn code(self) -> i8 {
         match self {
             Self::Boolean => 1,
@@ -149,7 +150,7 @@ impl Kind {
         }
     }
 
-    /// Kafka's word for it.
+    /// Returns Kafka's name for the type.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Boolean => "BOOLEAN",
@@ -165,20 +166,20 @@ impl Kind {
     }
 }
 
-/// Which values of the right shape are allowed.
+/// A constraint on a config's values, in addition to its type.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Check {
-    /// All of them.
+    /// Any value of the right type.
     Any,
-    /// A number not below this.
+    /// A number with this minimum.
     AtLeast(i64),
     /// A number in this range, both ends included.
     Between(i64, i64),
-    /// A number in this range, both ends included, or this one beside it.
+    /// A number in this inclusive range, or equal to the third value.
     BetweenOr(i64, i64, i64),
-    /// One of these words, written exactly so.
+    /// One of these strings, case-sensitive.
     OneOf(&'static [&'static str]),
-    /// One of these words, in capitals or not.
+    /// One of these strings, case-insensitive.
     OneOfAnyCase(&'static [&'static str]),
     /// Every item of the list is one of these.
     EachOf(&'static [&'static str]),
@@ -186,95 +187,98 @@ pub enum Check {
     ThrottledReplicas,
     /// A list of `address:connections`.
     ConnectionsByAddress,
-    /// Where a share group begins.
+    /// A `share.auto.offset.reset` strategy.
     OffsetReset,
 }
 
-/// A broker's config that stands below a topic's, and how its unit compares.
+/// A broker config that a topic config falls back to, with a unit conversion.
 #[derive(Debug, Clone, Copy)]
 pub struct Synonym {
-    /// The broker's config.
+    /// The broker config's name.
     pub name: &'static str,
-    /// What its number is multiplied with to get the topic's; negative numbers are taken as -1.
+    /// The factor that converts the broker's value to the topic's unit. Negative values become -1.
     pub scale: i64,
 }
 
-/// Where a config can be changed while the broker runs.
+/// The scope at which a config can be changed at runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// Nowhere: it is read once, at start.
+    /// Read once at startup; cannot be changed.
     Static,
-    /// On one broker or on all.
+    /// Per broker or cluster-wide.
     Dynamic,
-    /// On one broker only.
+    /// Per broker only.
     PerBroker,
-    /// On one broker and for one of its listeners only, under a name that begins with the listener's.
+    /// Per listener only, using a name prefixed with the listener's name.
     PerListener,
 }
 
-/// What depends on a config's value.
+/// The effect that a config has in Corelog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// What the config promises.
+    /// The config works as documented.
     Full,
-    /// Nothing: it is accepted, kept and shown, because tools and old configuration files send it. Says why.
+    /// The config is accepted, stored and shown for compatibility with tools and old files, but has
+    /// no effect. Holds the reason.
     None(&'static str),
-    /// Nothing, and another value than the default is refused, because it would be relied upon. Says why.
+    /// The config has no effect, and non-default values are rejected because users would rely on
+    /// them. Holds the reason.
     DefaultOnly(&'static str),
-    /// It is shown; what counts is this key of the configuration file.
+    /// The config is only displayed; this configuration file key sets the actual value.
     Key(&'static str),
 }
 
-/// When a config is listed.
+/// When DescribeConfigs lists a config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listing {
-    /// Always, with its default if nobody set it.
+    /// Always, with its default if it is not set.
     Always,
-    /// Only where somebody set it: a name of the past that old tools still send, or one that Kafka keeps beside its own.
+    /// Only when set: an obsolete name that old tools still send, or one that Kafka keeps outside
+    /// its main list.
     WhenSet,
 }
 
-/// Where the value that counts was set (the numbers of DescribeConfigs).
+/// The source of a config's effective value, numbered as in DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum Source {
-    /// On the topic.
+    /// Set on the topic.
     DynamicTopic = 1,
-    /// On this broker, while it ran.
+    /// Set dynamically for this broker.
     DynamicBroker = 2,
-    /// On all brokers, while they ran.
+    /// Set dynamically for all brokers.
     DynamicDefaultBroker = 3,
-    /// In this broker's configuration at start.
+    /// Set in this broker's startup configuration.
     StaticBroker = 4,
-    /// Nowhere.
+    /// Not set; the built-in default applies.
     Default = 5,
-    /// On the group.
+    /// Set on the group.
     DynamicGroup = 8,
 }
 
 impl Source {
-    /// The number on the wire.
+    /// Returns the wire value.
     pub const fn code(self) -> i8 {
         self as i8
     }
 }
 
-/// The config of a topic with this name, if there is one.
+/// Looks up a topic config by name.
 pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(TOPIC_CONFIGS, name)
 }
 
-/// The config of a broker with this name, if there is one.
+/// Looks up a broker config by name.
 pub fn broker_key(name: &str) -> Option<&'static ConfigKey> {
     find(BROKER_CONFIGS, name).or_else(|| UNUSED_BROKER_CONFIGS.iter().find(|key| key.name == name))
 }
 
-/// The config of a group with this name, if there is one.
+/// Looks up a group config by name.
 pub fn group_key(name: &str) -> Option<&'static ConfigKey> {
     find(GROUP_CONFIGS, name)
 }
 
-/// The tables are sorted by name (a test holds them to it).
+/// Binary search; a test checks that the tables are sorted by name.
 fn find(table: &'static [ConfigKey], name: &str) -> Option<&'static ConfigKey> {
     table.binary_search_by(|key| key.name.cmp(name)).ok().and_then(|at| table.get(at))
 }

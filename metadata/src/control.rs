@@ -22,10 +22,11 @@ pub use types::{
     OperationKind, Reassignment, Registration,
 };
 
-/// A request. Every item of a list is decided for itself, in order; one that is refused does not hinder the others.
+/// A request to the controller. List items are processed independently and in order; a rejected
+/// item does not affect the others.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// Create topics. With [`Mode::Validate`], only say what would happen.
+    /// Create topics. With [`Mode::Validate`], only validate them.
     CreateTopics(Vec<NewTopic>, Mode),
     /// Delete topics, each by name or by id.
     DeleteTopics(Vec<DeleteTopic>),
@@ -33,60 +34,62 @@ pub enum Command {
     AddPartitions(Vec<AddPartitions>, Mode),
     /// Change configs of resources.
     AlterConfigs(Vec<AlterConfigs>, Mode),
-    /// Hand the next block of producer ids to a broker.
+    /// Allocate the next block of producer ids to a broker.
     AllocateProducerIds(BrokerId),
-    /// Make a broker known that starts. It is fenced until [`Command::SetBrokerState`] says otherwise, unless it
-    /// decides for itself, alone.
+    /// Register a starting broker. It stays fenced until [`Command::SetBrokerState`] unfences it,
+    /// unless it is the only broker.
     RegisterBroker(Registration),
     /// Finalize a feature at a level.
     SetFeature(String, i16),
-    /// Note what a broker may do from now on, and move leaderships accordingly.
+    /// Change a broker's state and move leadership accordingly.
     SetBrokerState {
-        /// Which one.
+        /// The broker id.
         broker: BrokerId,
-        /// The registration that is meant; for any other nothing happens.
+        /// The broker epoch. The command is ignored if this is not the current one.
         epoch: i64,
-        /// What it may do.
+        /// The new state.
         state: BrokerState,
     },
-    /// Change in-sync sets, as their leaders ask (AlterPartition, KIP-497).
+    /// Change ISRs at their leader's request (AlterPartition, KIP-497).
     AlterInSync(AlterInSync),
     /// Elect leaders (ElectLeaders).
     Elect {
-        /// Of which partitions; `None` means all of them.
+        /// The partitions; `None` for all.
         partitions: Option<Vec<TopicPartition>>,
-        /// Who may win.
+        /// The election type.
         kind: Election,
     },
-    /// Give partitions to other brokers (AlterPartitionReassignments, KIP-455).
+    /// Reassign partitions to other brokers (AlterPartitionReassignments, KIP-455).
     Reassign(Vec<Reassignment>),
-    /// Forget a broker that will not come back (UnregisterBroker).
+    /// Remove the registration of a decommissioned broker (UnregisterBroker).
     RemoveBroker(BrokerId),
-    /// Count no more on replicas that lost records, where another one is in sync.
+    /// Remove replicas that lost records from the ISR, if another replica is in sync.
     ReportLoss {
-        /// Whose they are.
+        /// The broker that lost records.
         broker: BrokerId,
-        /// The registration that is meant; for any other nothing happens.
+        /// The broker epoch. The command is ignored if this is not the current one.
         epoch: i64,
-        /// The partitions.
+        /// The change for each partition.
         logs: Vec<TopicPartition>,
     },
-    /// Change the levels of features, all of them or none (UpdateFeatures, KIP-584).
+    /// Change feature levels atomically (UpdateFeatures, KIP-584).
     UpdateFeatures(Vec<FeatureUpdate>, Mode),
-    /// Add rules that say who may do what (CreateAcls).
+    /// Create ACLs (CreateAcls).
     CreateAcls(Vec<Acl>),
-    /// Remove the rules that fit these filters (DeleteAcls).
+    /// Delete the ACLs that match these filters (DeleteAcls).
     DeleteAcls(Vec<AclFilter>),
-    /// Change how much users, clients and addresses may take (AlterClientQuotas, KIP-546).
+    /// Change client quotas (AlterClientQuotas, KIP-546).
     AlterQuotas(Vec<AlterQuotas>, Mode),
-    /// Have brokers know each other by this key, if the cluster has none yet.
+    /// Set the shared secret with which brokers authenticate each other, unless the cluster already
+    /// has one.
     SetMemberKey(MemberKey),
-    /// Change credentials of users (AlterUserScramCredentials, KIP-554).
+    /// Change users' SCRAM credentials (AlterUserScramCredentials, KIP-554).
     AlterScram(AlterScram),
 }
 
 impl Command {
-    /// The broker that says this of itself. `None`: any broker may ask it, for a client.
+    /// Returns the only broker that may send this command, or `None` if any broker may forward it
+    /// for a client.
     pub fn speaker(&self) -> Option<BrokerId> {
         match self {
             Self::RegisterBroker(registration) => Some(registration.broker.broker),
@@ -98,8 +101,7 @@ impl Command {
         }
     }
 
-    /// Whether it comes to the same when it is carried out twice. Such a request can be repeated when nobody knows what became of
-    /// it.
+    /// Whether the command is idempotent, and so can be retried when its outcome is unknown.
     pub fn is_repeatable(&self) -> bool {
         match self {
             Self::Reassign(all) => all.iter().all(|it| it.target.is_some()),
@@ -117,59 +119,61 @@ impl Command {
     }
 }
 
-/// Whether a request is meant.
+/// Whether a command is applied or only validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Do it.
+    /// Apply the command.
     Apply,
-    /// Only say what would happen.
+    /// Validate the command without changing anything.
     Validate,
 }
 
-/// The answer to a [`Command`]: one result for each item, in the items' order.
+/// The reply to a [`Command`], with one result per item in request order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// To [`Command::CreateTopics`].
+    /// The reply to [`Command::AlterQuotas`].
     CreateTopics(Vec<Result<CreatedTopic, Refusal>>),
-    /// To [`Command::DeleteTopics`]: what was deleted.
+    /// The reply to [`Command::DeleteTopics`]: the id and name of each deleted topic.
     DeleteTopics(Vec<Result<(TopicId, String), Refusal>>),
-    /// To [`Command::AddPartitions`].
+    /// The reply to [`Command::AlterQuotas`].
     AddPartitions(Vec<Result<(), Refusal>>),
-    /// To [`Command::AlterConfigs`].
+    /// The reply to [`Command::AlterQuotas`].
     AlterConfigs(Vec<Result<(), Refusal>>),
-    /// To [`Command::AllocateProducerIds`]: the ids of the block.
+    /// The reply to [`Command::AllocateProducerIds`]: the allocated id range.
     ProducerIds(Result<std::ops::Range<i64>, Refusal>),
-    /// To [`Command::SetFeature`], [`Command::SetBrokerState`], [`Command::ReportLoss`] and [`Command::SetMemberKey`].
+    /// Acknowledges [`Command::SetFeature`], [`Command::SetBrokerState`], [`Command::ReportLoss`]
+    /// or [`Command::SetMemberKey`].
     Noted,
-    /// To [`Command::RegisterBroker`]: the epoch of this registration.
+    /// The reply to [`Command::RegisterBroker`]: the new broker epoch.
     Registered(Result<i64, Refusal>),
-    /// To [`Command::AlterInSync`]: what counts now.
+    /// The reply to [`Command::AlterInSync`]: each partition's resulting leader and ISR.
     InSync(Vec<Result<InSyncState, Refusal>>),
-    /// To [`Command::Elect`]. If all partitions were meant, those that have the right leader are not in it.
+    /// The reply to [`Command::Elect`]. A request for all partitions omits those that needed no
+    /// election.
     Elected(Vec<(TopicPartition, Result<(), Refusal>)>),
-    /// To [`Command::Reassign`].
+    /// The reply to [`Command::AlterQuotas`].
     Reassigned(Vec<Result<(), Refusal>>),
-    /// To [`Command::RemoveBroker`].
+    /// The reply to [`Command::AlterQuotas`].
     Removed(Result<(), Refusal>),
-    /// To [`Command::UpdateFeatures`].
+    /// The reply to [`Command::AlterQuotas`].
     UpdatedFeatures(Result<(), Refusal>),
-    /// To [`Command::CreateAcls`].
+    /// The reply to [`Command::AlterQuotas`].
     CreatedAcls(Vec<Result<(), Refusal>>),
-    /// To [`Command::DeleteAcls`]: the rules that each filter has removed.
+    /// The reply to [`Command::DeleteAcls`]: the ACLs that each filter deleted.
     DeletedAcls(Vec<Result<Vec<Acl>, Refusal>>),
-    /// To [`Command::AlterQuotas`].
+    /// The reply to [`Command::AlterQuotas`].
     AlteredQuotas(Vec<Result<(), Refusal>>),
-    /// To [`Command::AlterScram`]: by user.
+    /// The reply to [`Command::AlterScram`]: one result per user.
     AlteredScram(Vec<(String, Result<(), Refusal>)>),
 }
 
-/// Why a request is not fulfilled, for the client to read.
+/// The error code and message with which the controller rejects a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// The code Kafka answers with.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// What exactly is wrong.
+    /// The error message for the client.
     pub message: String,
 }
 

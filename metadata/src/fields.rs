@@ -1,47 +1,48 @@
-//! Fields one after the other: how metadata travels and lies on disk.
+//! The field encoding of metadata on the wire and on disk.
 //!
-//! Numbers are big-endian, a text is `length: u32 | UTF-8`, a list is `count: u32 | items`, what may be missing is
-//! `present: u8 (0 or 1) | value`. The same values always have the same bytes. Every length is compared with the bytes
-//! left before anything is reserved, and every item takes at least one of them.
+//! Integers are big-endian, a string is `length: u32 | UTF-8`, a list is `count: u32 | items`, and
+//! an optional value is `present: u8 (0 or 1) | value`. Every value has exactly one encoding. Each
+//! length is checked against the remaining input before allocating, and every item takes at least
+//! one byte.
 
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use super::image::ConfigMap;
 
-/// Why bytes are no metadata record, command or reply that this program may take.
+/// Why a metadata record, command or reply could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Written by a newer program.
+    /// The kind is unknown; a newer release wrote it.
     #[error("kind {0} is unknown: a newer version of Corelog wrote it")]
     UnknownKind(u8),
-    /// Written by a newer program.
+    /// The version is too high; a newer release wrote it.
     #[error("kind {kind} has version {version}, the newest known here is {known}")]
     NewerVersion {
         /// The kind.
         kind: u8,
         /// The version it was written in.
         version: u8,
-        /// The newest version this program reads.
+        /// The highest version that this release supports.
         known: u8,
     },
-    /// The bytes end inside a field.
+    /// The input ends inside the named field.
     #[error("the bytes end inside the {0}")]
     Truncated(&'static str),
-    /// Bytes are left after the last field.
+    /// Extra bytes follow the last field.
     #[error("there are {0} bytes too many")]
     TrailingBytes(usize),
-    /// A field holds what it may not hold.
+    /// The named field has an invalid value.
     #[error("the {0} is invalid")]
     Invalid(&'static str),
-    /// Longer than any may be.
-    #[error("{0} bytes are more than any may have")]
+    /// The input exceeds the size limit.
+    #[error("{0} bytes exceed the size limit")]
     TooLong(usize),
 }
 
-/// The most items one list may have. In memory an item may take many times its bytes.
+/// The maximum number of items in a list. A decoded item can be many times its encoded size.
 const ITEMS_MAX: usize = 1 << 20;
 
-/// The bytes that no field has taken yet.
+/// A cursor over the undecoded input.
 pub(super) struct Fields<'a> {
     left: &'a [u8],
 }
@@ -51,7 +52,7 @@ impl<'a> Fields<'a> {
         Self { left: bytes }
     }
 
-    /// Proves that the last field was the last.
+    /// Checks that all input has been consumed.
     pub(super) fn end(self) -> Result<(), DecodeError> {
         if self.left.is_empty() { Ok(()) } else { Err(DecodeError::TrailingBytes(self.left.len())) }
     }
@@ -70,7 +71,7 @@ impl<'a> Fields<'a> {
         Ok(*taken)
     }
 
-    /// A list's length, if that many items can still follow.
+    /// Reads a length and checks that it does not exceed the remaining input.
     fn count(&mut self, name: &'static str) -> Result<usize, DecodeError> {
         let count = u32::from_be_bytes(self.array(name)?) as usize;
         if count > self.left.len() { Err(DecodeError::Truncated(name)) } else { Ok(count) }
@@ -86,11 +87,11 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A value that has one form in bytes. What stands in a list takes at least one byte.
+/// A value with exactly one binary encoding. List items must encode to at least one byte.
 pub(super) trait Field: Sized {
     /// Appends the value's bytes.
     fn put(&self, out: &mut Vec<u8>);
-    /// Takes the value from the front; `name` is how an error calls it.
+    /// Decodes the next value. `name` identifies the field in errors.
     fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError>;
 }
 
@@ -110,7 +111,7 @@ macro_rules! numbers {
 
 numbers! { u8 i8 i16 u16 i32 i64 }
 
-/// Numbers of which some are none: `new` says which are.
+/// Implements `Field` for id types whose `new` validates the number.
 macro_rules! ids {
     ($($id:ident)*) => {$(
         impl Field for $id {
@@ -156,7 +157,7 @@ impl Field for TopicId {
         out.extend(self.get());
     }
 
-    /// Zeros are an id here; where they may not stand, the caller says so.
+    /// Accepts the zero id; callers reject it where it is not allowed.
     fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
         fields.array(name).map(Self::new)
     }
@@ -220,7 +221,7 @@ impl<T: Field> Field for Vec<T> {
         if count > ITEMS_MAX {
             return Err(DecodeError::Invalid(name));
         }
-        // Grows with what is really there: the count is only known to be possible.
+        // Grow as items are decoded instead of preallocating, because the count is untrusted.
         (0..count).map(|_| fields.take(name)).collect()
     }
 }
@@ -236,7 +237,7 @@ impl Field for ConfigMap {
 
     fn take(fields: &mut Fields<'_>, name: &'static str) -> Result<Self, DecodeError> {
         let pairs: Vec<(String, String)> = fields.take(name)?;
-        // In another order it would be another form of the same map.
+        // Require sorted keys, so that each map has one encoding.
         if pairs.is_sorted_by(|before, next| before.0 < next.0) {
             Ok(pairs.into_iter().collect())
         } else {
@@ -269,6 +270,6 @@ impl<T: Field, U: Field, V: Field> Field for (T, U, V) {
 }
 
 fn put_count(out: &mut Vec<u8>, count: usize) {
-    let count = u32::try_from(count).expect("what is written came in one request or one batch");
+    let count = u32::try_from(count).expect("encoded data is bounded by one request or batch");
     out.extend(count.to_be_bytes());
 }

@@ -1,7 +1,8 @@
-//! What a prefix of the metadata log says: topics, partitions, configs, brokers, features.
+//! The metadata image: the topics, partitions, configs, brokers and features after a prefix of the
+//! metadata log.
 //!
-//! Every shard keeps a copy of its own and feeds it the same records. A clone is a few reference counts and shares
-//! everything until one side changes, so a request may hold the image it began with across a wait.
+//! Every shard keeps its own copy and applies the same records. Cloning is cheap and copy-on-write,
+//! so a request can keep its image across an await.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,17 +24,17 @@ pub use apply::{ApplyError, ApplyReason};
 pub use changes::Changes;
 use sorted::SortedMap;
 
-/// Configs of one resource as they were written: name to value.
+/// The config overrides of one resource, by name.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// The cluster as of one place in the metadata log.
+/// The cluster's metadata as of one offset in the metadata log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
-    /// Where the next record will stand: every record below is in here.
+    /// The offset of the next record to apply.
     version: Offset,
     topics: SortedMap<TopicId, Rc<Topic>>,
     names: SortedMap<Rc<str>, TopicId>,
-    /// Configs of all but topics, which carry their own.
+    /// The configs of all resources except topics, which store their own.
     configs: Rc<BTreeMap<Resource, ConfigMap>>,
     brokers: Rc<BTreeMap<BrokerId, Broker>>,
     features: Rc<BTreeMap<String, i16>>,
@@ -48,53 +49,54 @@ pub struct Image {
     partitions: usize,
 }
 
-/// Credentials of users by name and mechanism.
+/// SCRAM credentials by user name and mechanism.
 pub type ScramCredentials = BTreeMap<(String, ScramMechanism), ScramCredential>;
 
 /// A topic with its partitions and its own configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id, for ever.
+    /// The topic id.
     pub id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: Rc<str>,
-    /// Its partitions; the place in the vector is the partition's index.
+    /// The partitions, indexed by partition index.
     pub partitions: Vec<Partition>,
-    /// What was set on the topic itself.
+    /// The topic's config overrides.
     pub configs: ConfigMap,
 }
 
-/// Who holds and who leads one partition.
+/// The replica assignment, leader and ISR of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// The brokers that hold it; the preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Box<[BrokerId]>,
-    /// Those that have every committed record and take part in committing the next.
+    /// The in-sync replicas, which have all committed records and must acknowledge new ones.
     pub in_sync: Box<[BrokerId]>,
-    /// Who takes writes, if anybody.
+    /// The leader, or `None` if the partition is offline.
     pub leader: Option<BrokerId>,
-    /// Rises with every change of leadership.
+    /// Incremented on every leader change.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with every change.
+    /// Incremented on every change to the partition.
     pub partition_epoch: i32,
-    /// Those that left the in-sync set when it fell below `min.insync.replicas`, and miss nothing committed (KIP-966).
+    /// The eligible leader replicas: they left the ISR after it fell below `min.insync.replicas`,
+    /// so they have all committed records (KIP-966).
     pub eligible: Box<[BrokerId]>,
-    /// Who will hold it when the reassignment under way is complete; empty if none is.
+    /// The target replicas of the ongoing reassignment; empty if there is none.
     pub target: Box<[BrokerId]>,
-    /// Those of `replicas` that only this reassignment brought.
+    /// The members of `replicas` that the ongoing reassignment added.
     pub adding: Box<[BrokerId]>,
 }
 
-/// A broker that has registered. Its number is the key it is found under.
+/// A registered broker.
 pub type Broker = BrokerRecord;
 
 impl Image {
-    /// The image of the empty log.
+    /// Returns the image of an empty metadata log.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Where the next record will stand in the metadata log; everything below is in here.
+    /// Returns the offset of the next metadata record. All earlier records are applied.
     pub fn version(&self) -> Offset {
         self.version
     }
@@ -109,7 +111,8 @@ impl Image {
         self.scram.get(&(user.to_owned(), mechanism))
     }
 
-    /// What salts are made from that nobody has; none before the first credential.
+    /// Returns the key from which fake salts for unknown users are derived; `None` until the first
+    /// credential is created.
     pub fn decoy_key(&self) -> Option<&SecretBytes> {
         self.decoy_key.as_deref()
     }
@@ -119,12 +122,12 @@ impl Image {
         self.topics.get(&id)
     }
 
-    /// The topic that has this name now.
+    /// Looks up a topic by its current name.
     pub fn topic_by_name(&self, name: &str) -> Option<&Rc<Topic>> {
         self.topic(self.topic_id(name)?)
     }
 
-    /// The id of the topic that has this name now.
+    /// Looks up a topic id by the topic's current name.
     pub fn topic_id(&self, name: &str) -> Option<TopicId> {
         self.names.get(name).copied()
     }
@@ -134,27 +137,27 @@ impl Image {
         self.topic(topic)?.partition(index)
     }
 
-    /// Every topic, in the order of names.
+    /// Iterates over all topics in name order.
     pub fn topics(&self) -> impl Iterator<Item = &Rc<Topic>> {
         self.topics_from(Bound::Unbounded)
     }
 
-    /// The topics from a name on, in the order of names.
+    /// Iterates over the topics in name order, beginning at `start`.
     pub fn topics_from(&self, start: Bound<&str>) -> impl Iterator<Item = &Rc<Topic>> {
         self.names.iter_from(start).filter_map(|(_, id)| self.topics.get(id))
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// How many partitions all topics have together.
+    /// Returns the total number of partitions.
     pub fn partition_count(&self) -> usize {
         self.partitions
     }
 
-    /// What was set on a resource itself; nothing if nothing was.
+    /// Returns a resource's config overrides, if any.
     pub fn configs(&self, resource: &Resource) -> Option<&ConfigMap> {
         match resource {
             Resource::Topic(id) => self.topic(*id).map(|topic| &topic.configs),
@@ -165,67 +168,68 @@ impl Image {
         }
     }
 
-    /// Every resource but topics on which something was set.
+    /// Iterates over the non-topic resources that have config overrides.
     pub fn configured(&self) -> impl Iterator<Item = &Resource> {
         self.configs.keys()
     }
 
-    /// The broker with this number, if it has ever registered.
+    /// Looks up a registered broker by id.
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
         self.brokers.get(&id)
     }
 
-    /// Every registered broker, in the order of numbers.
+    /// Iterates over all registered brokers in id order.
     pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
         self.brokers.values()
     }
 
-    /// The finalized level of a feature, 0 if it was taken out of use; `None` if nothing was ever decided about it.
+    /// Returns a feature's finalized level: 0 if it was disabled, `None` if it was never set.
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()
     }
 
-    /// The level that the cluster's formats are at: nothing may be written that belongs to a later one.
+    /// Returns the cluster's format level. Formats of a higher level must not be written.
     pub fn formats(&self) -> i16 {
         self.feature(formats::FORMATS).unwrap_or(formats::FIRST)
     }
 
-    /// Every feature that was decided about, with its level, in the order of names.
+    /// Iterates over the finalized features and their levels in name order.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
     }
 
-    /// The rules that say who may do what. Whoever keeps the reference sees by it whether they have changed.
+    /// Returns the ACLs. A holder of the `Rc` can detect changes by pointer comparison.
     pub fn acls(&self) -> &Rc<Acls> {
         &self.acls
     }
 
-    /// How much users, clients and addresses may take. Whoever keeps the reference sees by it whether that has changed.
+    /// Returns the client quotas. A holder of the `Rc` can detect changes by pointer comparison.
     pub fn quotas(&self) -> &Rc<Quotas> {
         &self.quotas
     }
 
-    /// By what the cluster's brokers know each other, once one of them has needed it.
+    /// Returns the shared secret with which brokers authenticate each other, if one has been set.
     pub fn member_key(&self) -> Option<MemberKey> {
         self.member_key
     }
 
-    /// The first producer id that nobody has received yet.
+    /// Returns the first unallocated producer id.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id
     }
 }
 
 impl Partition {
-    /// How many members the in-sync set must have for records to be committed, where `min.insync.replicas` is
-    /// `configured`. Controller and leader must agree on it: both ask here.
+    /// Returns the effective minimum ISR size for committing records, given `min.insync.replicas`
+    /// as `configured`. The controller and the leader must agree, so both use this function.
     ///
-    /// Never more than there are replicas; those that a reassignment brings count once it is complete.
+    /// The result is capped at the replica count, excluding replicas added by an ongoing
+    /// reassignment.
     pub fn in_sync_min(&self, configured: u32) -> usize {
         in_sync_min(self.replicas.len(), self.adding.len(), configured)
     }
 
-    /// The record that says the same.
+    /// Converts the partition to its metadata record.
     pub fn to_record(&self, topic: TopicId, index: PartitionIndex) -> PartitionRecord {
         PartitionRecord {
             topic,
@@ -264,12 +268,12 @@ impl From<&PartitionRecord> for Partition {
 }
 
 impl Topic {
-    /// One of its partitions.
+    /// Looks up a partition by index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         self.partitions.get(usize::try_from(index.get()).ok()?)
     }
 
-    /// Its partitions with their indexes.
+    /// Iterates over the partitions with their indexes.
     pub fn indexed(&self) -> impl Iterator<Item = (PartitionIndex, &Partition)> {
         let indexes = (0..=i32::MAX).filter_map(PartitionIndex::new);
         indexes.zip(&self.partitions)

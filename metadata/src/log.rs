@@ -1,4 +1,5 @@
-//! Metadata records in and out of record batches: the value of each record of a batch is one metadata record.
+//! Converts between metadata records and record batches. Each record value in a batch is one
+//! metadata record.
 
 use protocol::batch::builder::{BatchBuilder, BuildError};
 use protocol::batch::compress::Compression;
@@ -6,29 +7,29 @@ use protocol::batch::{CheckedBatch, RecordError};
 
 use super::record::{DecodeError, Record};
 
-/// A batch of the metadata log that cannot be read.
+/// Why a batch of the metadata log could not be read.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ReadError {
-    /// Metadata batches are plain data batches without compression.
+    /// The batch is compressed, transactional or a control batch, or has a null value.
     #[error("the metadata log holds a batch that no controller writes")]
     Foreign,
-    /// The batch's records are damaged.
+    /// The batch's records are malformed.
     #[error(transparent)]
     Batch(#[from] RecordError),
-    /// A record is none that this program can apply.
+    /// A metadata record could not be decoded.
     #[error("metadata record {offset}: {source}")]
     Record {
-        /// Its place in the log.
+        /// The record's offset in the log.
         offset: i64,
-        /// What is wrong with it.
+        /// The decoding error.
         source: DecodeError,
     },
 }
 
-/// Appends the records as one batch, so that all of them are committed or none is.
+/// Appends the records as one batch, so that they commit atomically.
 ///
 /// # Errors
-/// [`BuildError::Empty`] if there are none, [`BuildError::TooLarge`] above 2 GiB.
+/// [`BuildError::Empty`] if there are no records; [`BuildError::TooLarge`] above 2 GiB.
 pub fn write_batch(records: &[Record], now_ms: i64, out: &mut Vec<u8>) -> Result<(), BuildError> {
     let mut batch = BatchBuilder::new(Compression::None);
     let mut value = Vec::new();
@@ -40,7 +41,11 @@ pub fn write_batch(records: &[Record], now_ms: i64, out: &mut Vec<u8>) -> Result
     batch.build(out).map(drop)
 }
 
-/// The records of one batch, in order.
+/// Decodes the metadata records of one batch, in order.
+///
+/// # Errors
+/// Fails if the batch is not a plain uncompressed data batch, or a record is malformed or from a
+/// newer release.
 pub fn read_batch(batch: &CheckedBatch<'_>) -> Result<Vec<Record>, ReadError> {
     if batch.compression() != Compression::None || batch.is_control() || batch.is_transactional() {
         return Err(ReadError::Foreign);

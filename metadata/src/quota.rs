@@ -1,39 +1,40 @@
-//! How much users, clients and addresses may take (KIP-13, KIP-546), and whose figure counts for whom.
+//! Client quotas (KIP-13, KIP-546) and their precedence rules.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 mod fields;
 
-/// Whom a quota is for. At least one of these is named; an address is never named beside the others.
+/// The entity that a quota applies to. At least one component is set, and `ip` is never combined
+/// with the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entity {
-    /// Users, by the name in their principal.
+    /// The user, by the name in its principal.
     pub user: Option<Named>,
-    /// Clients, by what they call themselves.
+    /// The client id.
     pub client_id: Option<Named>,
-    /// Addresses from which connections are made.
+    /// The client's IP address.
     pub ip: Option<Named>,
 }
 
-/// Who of a kind is meant.
+/// The name in one component of a quota entity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Named {
-    /// Each of those who have no entry of their own.
+    /// The default, which applies to every name without its own entry.
     Default,
-    /// The one with this name.
+    /// A specific name.
     Exactly(String),
 }
 
-/// The kinds of names, as Kafka calls them.
+/// Kafka's entity type for users.
 pub const USER: &str = "user";
-/// See [`USER`].
+/// Kafka's entity type for client ids.
 pub const CLIENT_ID: &str = "client-id";
-/// See [`USER`].
+/// Kafka's entity type for IP addresses.
 pub const IP: &str = "ip";
 
 impl Entity {
-    /// Where the name of a kind stands; `None` if there is no such kind.
+    /// Returns the component for an entity type, or `None` if the type is unknown.
     pub fn place(&mut self, kind: &str) -> Option<&mut Option<Named>> {
         match kind {
             USER => Some(&mut self.user),
@@ -43,7 +44,7 @@ impl Entity {
         }
     }
 
-    /// The names that are there, each with its kind.
+    /// Iterates over the components that are set, each with its entity type.
     pub fn names(&self) -> impl Iterator<Item = (&'static str, &Named)> {
         let all = [(USER, &self.user), (CLIENT_ID, &self.client_id), (IP, &self.ip)];
         all.into_iter().filter_map(|(kind, named)| Some((kind, named.as_ref()?)))
@@ -51,7 +52,7 @@ impl Entity {
 }
 
 impl Named {
-    /// The name; none for the default.
+    /// Returns the name, or `None` for the default.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Default => None,
@@ -60,23 +61,23 @@ impl Named {
     }
 }
 
-/// What can be limited.
+/// The type of a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKey {
-    /// Bytes of produce requests a second.
+    /// Produce request bytes per second.
     ProducerByteRate,
-    /// Bytes of fetch responses a second.
+    /// Fetch response bytes per second.
     ConsumerByteRate,
-    /// The share of a core's time that requests take, in percent.
+    /// Request processing time, as a percentage of one core.
     RequestPercentage,
-    /// Partitions created and deleted a second.
+    /// Partitions created or deleted per second.
     ControllerMutationRate,
-    /// New connections a second.
+    /// New connections per second.
     ConnectionCreationRate,
 }
 
 impl QuotaKey {
-    /// All there are.
+    /// All quota types.
     pub const ALL: [Self; 5] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
@@ -85,7 +86,7 @@ impl QuotaKey {
         Self::ConnectionCreationRate,
     ];
 
-    /// Kafka's name.
+    /// Returns Kafka's name for the quota.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ProducerByteRate => "producer_byte_rate",
@@ -96,17 +97,17 @@ impl QuotaKey {
         }
     }
 
-    /// What has this name.
+    /// Looks up a quota type by its Kafka name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|key| key.name() == name)
     }
 
-    /// Whether it is for addresses and not for users and clients.
+    /// Whether the quota applies to IP addresses instead of users and client ids.
     pub const fn is_for_addresses(self) -> bool {
         matches!(self, Self::ConnectionCreationRate)
     }
 
-    /// The largest value and what Kafka calls numbers up to there, if only whole numbers will do.
+    /// For integer quotas, returns the maximum value and Kafka's name for the type.
     pub const fn whole_up_to(self) -> Option<(f64, &'static str)> {
         match self {
             Self::ProducerByteRate | Self::ConsumerByteRate => Some((i64::MAX as f64, "a LONG")),
@@ -116,23 +117,23 @@ impl QuotaKey {
     }
 }
 
-/// How much: a number that compares by its bits, so that one value has one form.
+/// A quota value: an `f64` that is compared by its bits, so that each value has one encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Amount(u64);
 
 impl Amount {
-    /// So much.
+    /// Wraps a quota value.
     pub const fn new(value: f64) -> Self {
         Self(value.to_bits())
     }
 
-    /// The number.
+    /// Returns the quota value.
     pub const fn get(self) -> f64 {
         f64::from_bits(self.0)
     }
 }
 
-/// Figures by what they limit.
+/// One entity's quota values, by quota type.
 pub type Values = BTreeMap<QuotaKey, Amount>;
 
 /// All quotas of a cluster.
@@ -140,32 +141,32 @@ pub type Values = BTreeMap<QuotaKey, Amount>;
 pub struct Quotas(BTreeMap<Entity, Values>);
 
 impl Quotas {
-    /// For how many names there are some.
+    /// Returns the number of entities with quotas.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether no quotas are set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Each of those who have some, in an order that is always the same.
+    /// Iterates over the entities and their quotas in a deterministic order.
     pub fn iter(&self) -> impl Iterator<Item = (&Entity, &Values)> {
         self.0.iter()
     }
 
-    /// Exactly what was said for them.
+    /// Returns the quotas set for exactly this entity, without applying defaults.
     pub fn of(&self, entity: &Entity) -> Option<&Values> {
         self.0.get(entity)
     }
 
-    /// One figure of that.
+    /// Returns one quota set for exactly this entity.
     pub fn get(&self, entity: &Entity, key: QuotaKey) -> Option<Amount> {
         self.of(entity)?.get(&key).copied()
     }
 
-    /// Sets a figure, or takes it away.
+    /// Sets a quota, or removes it if `value` is `None`.
     pub fn set(&mut self, entity: &Entity, key: QuotaKey, value: Option<Amount>) {
         if let Some(value) = value {
             self.0.entry(entity.clone()).or_default().insert(key, value);
@@ -178,11 +179,11 @@ impl Quotas {
         }
     }
 
-    /// The figure that counts for a user's client, and whom it was said for: all that fall under the same entry, with their
-    /// own names in the place of defaults, share it.
+    /// Returns the quota that applies to a user and client id, and the entity that shares it: the
+    /// matching entry, with defaults replaced by the actual names.
     ///
-    /// The first that there is counts: (user, client), (user, default client), user, (default user, client), (default user,
-    /// default client), default user, client, default client.
+    /// The order of precedence is: (user, client), (user, default client), user, (default user,
+    /// client), (default user, default client), default user, client, default client.
     pub fn for_client(
         &self,
         key: QuotaKey,
@@ -208,7 +209,7 @@ impl Quotas {
         order.into_iter().find_map(|(of_user, of_client)| {
             let asked = Entity { user: of_user, client_id: of_client, ip: None };
             let amount = self.get(&asked, key)?;
-            // Each of those that a default stands for has as much for itself.
+            // A default quota applies to each user or client separately.
             let sharing = Entity {
                 user: asked.user.and(user.clone()),
                 client_id: asked.client_id.and(client.clone()),
@@ -218,7 +219,7 @@ impl Quotas {
         })
     }
 
-    /// The figure that counts for an address.
+    /// Returns the quota that applies to an IP address.
     pub fn for_address(&self, key: QuotaKey, ip: &str) -> Option<Amount> {
         if self.0.is_empty() {
             return None;

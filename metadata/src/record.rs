@@ -1,12 +1,13 @@
-//! One entry of the metadata log: what it says, and its bytes.
+//! The records of the metadata log and their encoding.
 //!
-//! A record is the value of one record of an ordinary record batch (magic 2, no key). Its bytes are
-//! `kind: u8 | version: u8 | fields`; numbers are big-endian, a text is `length: u32 | UTF-8`, a list is `count: u32 |
-//! items`, an optional text is `present: u8 (0 or 1) | text`. The same record always has the same bytes: a later version
-//! is written only where a field that it brought says something, and one in which none does is refused.
+//! Each metadata record is the value of a keyless record in an ordinary batch (magic 2). The layout
+//! is `kind: u8 | version: u8 | fields`; integers are big-endian, a string is
+//! `length: u32 | UTF-8`, a list is `count: u32 | items`, and an optional string is
+//! `present: u8 (0 or 1) | string`. Every record has exactly one encoding: it is written in the
+//! lowest version that can represent it, and any higher version is rejected.
 //!
-//! A kind or version that this program does not know is an error and never skipped: an image that had
-//! overlooked a record would no longer be the cluster's.
+//! An unknown kind or version is an error and is never skipped, because an image that missed a
+//! record would diverge from the cluster's.
 
 use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, formats};
 
@@ -21,105 +22,107 @@ pub use protocol::BrokerState;
 pub use super::fields::DecodeError;
 use super::scram::{ScramCredential, ScramMechanism, SecretBytes};
 
-/// The largest number of bytes one record's value may have.
+/// The maximum size of an encoded record, in bytes.
 ///
-/// The longest legal one is a config value of 32,767 UTF-16 units, three bytes each at most.
+/// The largest valid record holds a config value of 32,767 UTF-16 code units, at up to three bytes
+/// each.
 pub const RECORD_BYTES_MAX: usize = 256 * 1024;
 
-/// One change of the cluster's metadata. [`Record::formats`] says what level of formats it needs.
+/// One change to the cluster's metadata. [`Record::formats`] returns the format level it requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// A topic came into being. Its partitions follow as [`Record::Partition`], from index 0 on.
+    /// A topic was created. Its partitions follow as [`Record::Partition`] records, starting at
+    /// index 0.
     TopicCreated {
-        /// Never all zeros, never used before.
+        /// The topic id; never zero and never reused.
         topic: TopicId,
-        /// The name it has until it is deleted.
+        /// The topic name.
         name: String,
     },
-    /// A partition was added, or who holds and leads it has changed.
+    /// A partition was added, or its replicas, leader or ISR changed.
     Partition(PartitionRecord),
-    /// A topic, its partitions and its configs are gone.
+    /// A topic was deleted with its partitions and configs.
     TopicDeleted {
-        /// Which one.
+        /// The topic id.
         topic: TopicId,
     },
-    /// A config got a value of its own.
+    /// A config override was set.
     ConfigSet {
-        /// Whose config.
+        /// The resource that the config belongs to.
         resource: Resource,
-        /// The config's name, as Kafka has it.
+        /// The config's Kafka name.
         key: String,
-        /// The value as it was written, not yet resolved.
+        /// The value as it was set, before resolving any fallbacks.
         value: String,
     },
-    /// A config lost its own value: what stands below it counts again.
+    /// A config override was removed, so the next layer applies again.
     ConfigCleared {
-        /// Whose config.
+        /// The resource that the config belongs to.
         resource: Resource,
-        /// The config's name, as Kafka has it.
+        /// The config's Kafka name.
         key: String,
     },
-    /// A broker introduced itself, came back, or changed its state.
+    /// A broker registered or changed its state.
     BrokerRegistered(BrokerRecord),
-    /// A broker is forgotten.
+    /// A broker was unregistered.
     BrokerRemoved {
-        /// Which one.
+        /// The broker id.
         broker: BrokerId,
     },
-    /// Producer ids below `next` are handed out, in blocks.
+    /// A block of producer ids was allocated. All ids below `next` are now allocated.
     ProducerIdsAllocated {
-        /// The broker that received the block which ends before `next`.
+        /// The broker that received the block.
         broker: BrokerId,
-        /// The first id that nobody has received yet.
+        /// The first unallocated id.
         next: i64,
     },
     /// A feature is finalized at a level (KIP-584). Level 0 means that it is off.
     FeatureLevel {
-        /// Such as `metadata.version`.
+        /// The feature name, such as `metadata.version`.
         name: String,
-        /// The level that counts in the whole cluster.
+        /// The cluster-wide level.
         level: i16,
     },
-    /// A user has this credential from now on.
+    /// A user's SCRAM credential was created or updated.
     ScramSet {
         /// The user's name.
         user: String,
-        /// What the credential is for.
+        /// The SCRAM mechanism.
         mechanism: ScramMechanism,
-        /// What is kept of the password.
+        /// The salted credential.
         credential: ScramCredential,
     },
-    /// A user has lost a credential.
+    /// A user's SCRAM credential was deleted.
     ScramRemoved {
         /// The user's name.
         user: String,
-        /// What it was for.
+        /// The SCRAM mechanism.
         mechanism: ScramMechanism,
     },
-    /// From this the salts are made that users are told to have who do not exist, so that nobody finds out who does.
+    /// The key from which fake salts for unknown users are derived, to prevent user enumeration.
     DecoyKey {
-        /// Random bytes, drawn with the cluster's first credential.
+        /// Random bytes, generated with the cluster's first credential.
         key: SecretBytes,
     },
-    /// A rule says from here on who may do what.
+    /// An ACL was created.
     AclAdded(Acl),
-    /// A rule counts no more.
+    /// An ACL was deleted.
     AclRemoved(Acl),
-    /// Somebody may take so much from here on.
+    /// A client quota was set or removed.
     QuotaChanged {
-        /// Whom it is for.
+        /// The entity that the quota applies to.
         entity: Entity,
-        /// What is limited.
+        /// The quota type.
         key: QuotaKey,
-        /// How much; `None` is no limit of their own.
+        /// The new value; `None` removes the quota.
         value: Option<Amount>,
     },
-    /// By this the cluster's brokers know each other.
+    /// The shared secret with which brokers authenticate each other was set.
     MemberKey(MemberKey),
 }
 
 impl Record {
-    /// The first level of formats whose programs can read it.
+    /// Returns the lowest format level that can read this record.
     pub fn formats(&self) -> i16 {
         match self {
             Self::BrokerRegistered(broker) if broker.served > 0 => formats::REGISTRATIONS,
@@ -143,7 +146,8 @@ impl Record {
     }
 }
 
-/// A secret that only members of the cluster know: whoever proves that he has it is a broker.
+/// A secret shared by the cluster's nodes. A peer that proves possession of it is authenticated as
+/// a broker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MemberKey(pub [u8; 32]);
 
@@ -154,54 +158,56 @@ impl std::fmt::Debug for MemberKey {
     }
 }
 
-/// Who holds a partition and who leads it.
+/// The replica assignment, leader and ISR of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionRecord {
-    /// The topic it belongs to.
+    /// The topic id.
     pub topic: TopicId,
-    /// Its number in the topic.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// The brokers that hold it; the preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// Those of them that have every committed record and take part in committing the next.
+    /// The in-sync replicas, which have all committed records and must acknowledge new ones.
     pub in_sync: Vec<BrokerId>,
-    /// Who takes writes; `None` while nobody can.
+    /// The leader, or `None` if the partition is offline.
     pub leader: Option<BrokerId>,
-    /// Rises with every change of leadership, never falls.
+    /// Incremented on every leader change.
     pub leader_epoch: LeaderEpoch,
-    /// Rises with every change of this record, never falls (KIP-497).
+    /// Incremented on every change to the partition (KIP-497).
     pub partition_epoch: i32,
-    /// Replicas that left the in-sync set when it fell below `min.insync.replicas` (KIP-966): nothing was committed
-    /// since, so they have every committed record too.
+    /// The eligible leader replicas (KIP-966). They left the ISR after it fell below
+    /// `min.insync.replicas`; nothing has been committed since, so they have all committed records.
     pub eligible: Vec<BrokerId>,
-    /// Who will hold it when the reassignment under way is complete, the preferred leader first; empty if none is.
+    /// The target replicas of the ongoing reassignment, preferred leader first; empty if there is
+    /// none.
     pub target: Vec<BrokerId>,
-    /// Those of `replicas` that only this reassignment brought; they go again if it is cancelled.
+    /// The members of `replicas` that the ongoing reassignment added. Cancelling it removes them.
     pub adding: Vec<BrokerId>,
 }
 
-/// What a broker says of itself when it joins, and what the controller makes of it.
+/// A broker's registration, with the epoch and state that the controller assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerRecord {
-    /// Its number.
+    /// The broker id.
     pub broker: BrokerId,
-    /// Names the log directory, so that a broker with another disk is not taken for this one.
+    /// The log directory's id, used to detect a broker that returns with a different disk.
     pub directory: [u8; 16],
-    /// Where clients reach it.
+    /// The advertised client endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// Where it stands, for placing replicas and for reading nearby (KIP-392).
+    /// The rack, used for replica placement and for fetching from the closest replica (KIP-392).
     pub rack: Option<String>,
-    /// The version of the image that first had this registration; 0 for a broker that decides for itself, alone.
-    /// A message with an older one comes from a process that is gone.
+    /// The broker epoch: the first image version that contained this registration, or 0 for a
+    /// standalone broker. Messages with an older epoch come from a previous process.
     pub epoch: i64,
-    /// What it may do.
+    /// The broker's state.
     pub state: BrokerState,
-    /// The newest registration with which it was let serve; 0 if nobody noted it. Its directory knows it, too: one that
-    /// knows only an older one is a copy from before. From [`formats::REGISTRATIONS`] on.
+    /// The latest broker epoch with which the broker was unfenced; 0 if none was recorded. The log
+    /// directory also stores it, so a directory with an older epoch is an outdated copy. Used from
+    /// [`formats::REGISTRATIONS`] on.
     pub served: i64,
 }
 
-/// One address at which a broker listens, as clients are told it.
+/// One of a broker's advertised addresses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
     /// The listener's name, such as `PLAINTEXT`.
@@ -212,14 +218,14 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// What a config belongs to.
+/// The resource that a config belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     /// A topic.
     Topic(TopicId),
     /// One broker.
     Broker(BrokerId),
-    /// Every broker that has no value of its own.
+    /// The cluster-wide default for brokers.
     BrokerDefault,
     /// A consumer or share group, by name (KIP-848, KIP-932).
     Group(String),

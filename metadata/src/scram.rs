@@ -1,8 +1,9 @@
-//! Credentials of SCRAM (RFC 5802): what a broker keeps of a password, which is enough to check one and not to log in with.
+//! Stored SCRAM credentials (RFC 5802). They suffice to verify a password but not to authenticate
+//! as the user.
 
 use std::fmt;
 
-/// A hash function that SCRAM is used with. A user may have a credential for each.
+/// A SCRAM hash function. A user may have one credential for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ScramMechanism {
     /// `SCRAM-SHA-256`, 1 on the wire.
@@ -12,10 +13,10 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Both.
+    /// All supported mechanisms.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// The mechanism of this number in Kafka's messages.
+    /// Returns the mechanism for Kafka's numeric code, or `None` if the code is unknown.
     pub const fn new(code: i8) -> Option<Self> {
         match code {
             1 => Some(Self::Sha256),
@@ -24,7 +25,7 @@ impl ScramMechanism {
         }
     }
 
-    /// Its number in Kafka's messages.
+    /// Returns Kafka's numeric code.
     pub const fn code(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -32,7 +33,7 @@ impl ScramMechanism {
         }
     }
 
-    /// Its name in SASL.
+    /// Returns the SASL mechanism name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -41,16 +42,16 @@ impl ScramMechanism {
     }
 }
 
-/// What is kept of one user's password for one mechanism. Its keys do not print themselves.
+/// One user's stored credential for one mechanism. `Debug` output omits the keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// How often the password is hashed.
+    /// The PBKDF2 iteration count.
     pub iterations: i32,
-    /// What it is hashed with; drawn anew with each password.
+    /// The salt, randomly generated for each password.
     pub salt: Vec<u8>,
-    /// By which a client's proof is checked.
+    /// `StoredKey`, used to verify the client's proof.
     pub stored_key: Vec<u8>,
-    /// By which the broker proves that it knows this credential.
+    /// `ServerKey`, used to prove the server's identity to the client.
     pub server_key: Vec<u8>,
 }
 
@@ -60,7 +61,7 @@ impl fmt::Debug for ScramCredential {
     }
 }
 
-/// Bytes that nobody may read in a log.
+/// Secret bytes, omitted from `Debug` output so that they are never logged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretBytes(pub Vec<u8>);
 

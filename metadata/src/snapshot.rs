@@ -1,9 +1,8 @@
-//! Snapshots in a log of their own: what lets the metadata log below them go.
+//! Metadata snapshots, stored in a separate log so that the metadata log can be trimmed.
 //!
-//! A snapshot is a run of batches: a mark that says which version of the image it holds and how many records that
-//! takes, the records, and the same mark again. Only a run that begins and ends with its mark and has every record
-//! between them counts, so a snapshot that was cut short, or that lost a batch, is as good as none and the one before
-//! it is taken.
+//! A snapshot is a sequence of batches: a begin marker with the image version and record count, the
+//! records, and a matching end marker. It is valid only if both markers and all records are
+//! present. If a snapshot is truncated or lacks a batch, the previous one is used.
 
 use protocol::Offset;
 use protocol::batch::CheckedBatch;
@@ -14,28 +13,28 @@ use super::image::Image;
 use super::log::ReadError;
 use super::record::Record;
 
-/// A batch is closed when it holds this much.
+/// A batch is closed when its records reach this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
 const BEGIN: &[u8] = b"begin";
 const END: &[u8] = b"end";
-/// Bytes of a mark's value: version and number of records, big-endian.
+/// The size of a marker's value: the version and the record count, big-endian.
 const MARK_BYTES: usize = 12;
 
-/// A whole snapshot, as read.
+/// A complete snapshot.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Snapshot {
-    /// The image it holds: every record of the metadata log below is in it.
+    /// The image version. The snapshot covers all metadata records below it.
     pub version: Offset,
-    /// Where it begins in the log of snapshots.
+    /// The snapshot's first offset in the snapshot log.
     pub start: Offset,
-    /// What builds the image.
+    /// The records that rebuild the image.
     pub records: Vec<Record>,
 }
 
-/// The batches of a snapshot of `image`, in order.
+/// Encodes a snapshot of `image` as a sequence of batches.
 ///
 /// # Errors
-/// See [`BuildError`].
+/// [`BuildError::TooLarge`] if a batch exceeds the format's size limit.
 pub fn write(image: &Image, now_ms: i64) -> Result<Vec<Vec<u8>>, BuildError> {
     let records = image.snapshot();
     let mark = mark(image.version(), records.len());
@@ -72,7 +71,7 @@ fn mark(version: Offset, records: usize) -> [u8; MARK_BYTES] {
     mark
 }
 
-/// Finds the newest whole snapshot of a log that is given to it batch by batch.
+/// Finds the latest complete snapshot in a log that is fed to it batch by batch.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
     open: Option<Open>,
@@ -86,10 +85,11 @@ struct Open {
 }
 
 impl SnapshotReader {
-    /// Takes the next batch.
+    /// Processes the next batch.
     ///
     /// # Errors
-    /// The batch is none of a snapshot's, or holds a record that this program does not know.
+    /// Fails if the batch is not a snapshot batch or contains a record that this release cannot
+    /// decode.
     pub fn take(&mut self, batch: &CheckedBatch<'_>) -> Result<(), ReadError> {
         if batch.compression() != Compression::None || batch.is_control() {
             return Err(ReadError::Foreign);
@@ -126,12 +126,12 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// What lies between the batch before and the next one is lost.
+    /// Reports a gap before the next batch, discarding any partially read snapshot.
     pub fn skip(&mut self) {
         self.open = None;
     }
 
-    /// The newest whole snapshot.
+    /// Returns the latest complete snapshot, if any.
     pub fn newest(self) -> Option<Snapshot> {
         self.newest
     }

@@ -1,25 +1,25 @@
-//! Which names a topic may have, as Kafka rules.
+//! Topic name validation, following Kafka's rules.
 
-/// The longest name, in bytes: a directory named after a partition must fit in 255.
+/// The maximum topic name length in bytes, so that a partition's directory name fits in 255.
 pub const LENGTH_MAX: usize = 249;
 
-/// Topics that belong to the broker and not to its users; clients are told so.
+/// The internal topics, which are flagged as such in metadata responses.
 pub const INTERNAL: [&str; 4] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state", AUDIT];
 
-/// The audit log, where brokers are told to keep it as a topic. Kafka has none.
+/// The audit log topic, if brokers are configured to write one. Specific to Corelog.
 pub const AUDIT: &str = "__corelog_audit";
 
 /// The name Kafka reserves for its own metadata log; no topic may have it.
 pub const RESERVED: &str = "__cluster_metadata";
 
-/// Why a name is no topic's.
+/// Why a topic name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidName {
-    /// Nothing there.
+    /// The name is empty.
     #[error("Topic name is invalid: the empty string is not allowed")]
     Empty,
-    /// `.` or `..`, which name directories.
+    /// The name is `.` or `..`.
     #[error("Topic name is invalid: '{0}' is not allowed")]
     Dots(String),
     /// More than [`LENGTH_MAX`] bytes.
@@ -34,7 +34,11 @@ pub enum InvalidName {
     Character(String),
 }
 
-/// Whether a topic may have this name.
+/// Validates a topic name.
+///
+/// # Errors
+/// Fails if the name is empty, `.`, `..`, too long, or has characters other than ASCII
+/// alphanumerics, `.`, `_` and `-`.
 pub fn check(name: &str) -> Result<(), InvalidName> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     match name {
@@ -46,12 +50,12 @@ pub fn check(name: &str) -> Result<(), InvalidName> {
     }
 }
 
-/// Whether the broker keeps this topic for itself.
+/// Whether `name` is an internal topic.
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
 }
 
-/// Whether two names would be one in a metric, where `.` is written as `_`.
+/// Whether two names would be identical in metric names, where `.` is replaced by `_`.
 pub fn collide(one: &str, other: &str) -> bool {
     let fold = |byte: u8| if byte == b'.' { b'_' } else { byte };
     one.len() == other.len() && one.bytes().map(fold).eq(other.bytes().map(fold))

@@ -1,4 +1,5 @@
-//! Every setting is held against Apache Kafka's own list, against the code that reads it, and against the page for operators.
+//! Checks every setting against Apache Kafka's list, the code that reads it, and the operator
+//! documentation.
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 
 use std::collections::BTreeMap;
@@ -10,39 +11,39 @@ use metadata::config::{
     UNUSED_BROKER_CONFIGS,
 };
 
-/// What `tests/clients/java/Settings.java` prints. `change` says where a setting can be changed while a broker runs: for all
-/// brokers (cluster), for one (broker), for a listener of one (listener), or not at all (fixed).
+/// The output of `tests/clients/java/Settings.java`. The `change` column gives a setting's runtime
+/// scope: all brokers (cluster), one broker (broker), one listener (listener), or none (fixed).
 const KAFKAS: &str = include_str!("kafka-4.4-settings.tsv");
 
-/// What is otherwise here than in Kafka: where, which setting, which column of Kafka's list, and why.
+/// Intentional differences from Kafka: (scope, setting, column of Kafka's list, reason).
 const OTHERWISE: &[(&str, &str, &str, &str)] = &[
-    ("broker", "default.replication.factor", "allowed", "no topic could be made without replicas"),
+    ("broker", "default.replication.factor", "allowed", "a topic needs at least one replica"),
     ("broker", "group.consumer.assignors", "allowed", "there are no plug-ins"),
     (
         "broker",
         "group.consumer.max.size",
         "default",
-        "a group is bounded unless an operator says otherwise",
+        "group size is bounded by default",
     ),
-    ("broker", "group.max.size", "default", "a group is bounded unless an operator says otherwise"),
+    ("broker", "group.max.size", "default", "group size is bounded by default"),
     ("broker", "listeners", "change", "ports are opened at the start"),
     (
         "broker",
         "log.cleaner.dedupe.buffer.size",
         "allowed",
-        "less than 1 MiB a shard counts as that",
+        "values below 1 MiB per shard are raised to that",
     ),
-    ("broker", "log.roll.jitter.ms", "allowed", "no time is less than nothing"),
-    ("broker", "log.roll.ms", "allowed", "no time is less than nothing"),
-    ("broker", "max.connection.creation.rate", "allowed", "Kafka refuses 0 by another rule"),
+    ("broker", "log.roll.jitter.ms", "allowed", "a duration cannot be negative"),
+    ("broker", "log.roll.ms", "allowed", "a duration cannot be negative"),
+    ("broker", "max.connection.creation.rate", "allowed", "Kafka rejects 0 in a separate check"),
     (
         "broker",
         "max.connections",
         "allowed",
-        "without any connection no operator could take it back",
+        "with 0, no operator could connect to undo it",
     ),
-    ("broker", "process.roles", "allowed", "which program runs says what it does"),
-    ("group", "streams.assignor.name", "default", "Kafka, too, shows the broker's"),
+    ("broker", "process.roles", "allowed", "the command that is run determines the role"),
+    ("group", "streams.assignor.name", "default", "Kafka also shows the broker's value"),
 ];
 
 /// Settings that Kafka does not have.
@@ -53,7 +54,7 @@ const OWN: &[(&str, &str)] = &[
     ("group", "share.redelivery.delay.ms"),
 ];
 
-/// Our settings, in the form of Kafka's list: name, type, default, allowed, change.
+/// Returns Corelog's settings, keyed by scope and name.
 fn ours() -> BTreeMap<(&'static str, &'static str), &'static ConfigKey> {
     let of =
         |place, table: &'static [ConfigKey]| table.iter().map(move |key| ((place, key.name), key));
@@ -103,13 +104,13 @@ fn settings_are_those_of_apache_kafka() {
             continue;
         };
         differs("type", kind, &key.kind.name().to_lowercase());
-        // Kafka has none for what every configuration file must name.
+        // Kafka lists no default for required settings.
         differs(
             "default",
             if default == "-" { "null" } else { default },
             key.default.unwrap_or("null"),
         );
-        // Whether a text is empty is looked at where it is read.
+        // Non-empty constraints are checked where the value is read.
         let range = if range.starts_with("non-") { "" } else { range };
         differs("allowed", range, &allowed(key.check));
         differs("change", changes, change(key.change));
@@ -120,14 +121,14 @@ fn settings_are_those_of_apache_kafka() {
         OTHERWISE.iter().any(|it| (it.0, it.1, it.2) == (*place, *name, *column))
     };
     let unknown: Vec<_> = found.iter().filter(|it| !known(it)).collect();
-    assert!(unknown.is_empty(), "not like Kafka's, without a reason: {unknown:#?}");
+    assert!(unknown.is_empty(), "undocumented differences from Kafka: {unknown:#?}");
     for (place, name, column, why) in OTHERWISE {
         let met = found.iter().any(|it| (it.0, it.1, it.2) == (*place, *name, *column));
         assert!(met, "{place} {name} {column} is like Kafka's now: {why}");
     }
 }
 
-/// What the programs are made of: every source file but tests and the tables themselves, without comments.
+/// Returns the non-comment source code, excluding tests and the config tables.
 fn sources() -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut files = Vec::new();
@@ -145,7 +146,7 @@ fn sources() -> String {
 fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
     for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         let name = path.file_name().unwrap().to_str().unwrap();
-        // `metadata/src/config/start.rs` only says who reads what.
+        // `protocol/src/metadata/config/start.rs` only lists which role reads each setting.
         let is_none =
             name.starts_with("tests") || name.ends_with("_table.rs") || name == "start.rs";
         if path.is_dir() && !is_none {
@@ -160,14 +161,15 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
 fn a_setting_is_read_or_says_that_it_is_not() {
     let (code, ours) = (sources(), ours());
     let is_read = |name: &str| code.contains(&format!("\"{name}\""));
-    // What a topic or a group inherits counts by that.
+    // A broker config also takes effect by being inherited by a topic or group config.
     let is_inherited = |name: &str| {
         let mut above = TOPIC_CONFIGS.iter().chain(GROUP_CONFIGS);
         above.any(|key| {
             key.effect == Effect::Full && key.synonyms.iter().any(|below| below.name == name)
         })
     };
-    // A topic and a broker may have one of the same name, and its refusal may have words of its own.
+    // A topic and a broker config may share a name, and a config may be named only to reject it
+    // with a specific message.
     let is_shared = |name: &str| {
         let same = |((_, it), key): (&(&str, &str), &&ConfigKey)| {
             *it == name && key.effect == Effect::Full
@@ -186,7 +188,7 @@ fn a_setting_is_read_or_says_that_it_is_not() {
         .filter(|((_, name), key)| is_wrong(name, key.effect))
         .map(|((place, name), key)| (place, name, key.effect))
         .collect();
-    assert!(wrong.is_empty(), "the code does not do what these say: {wrong:#?}");
+    assert!(wrong.is_empty(), "the declared effect does not match the code: {wrong:#?}");
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! Prints what a produced batch costs on one core: checksum, check, walk, copy.
+//! Measures the single-core cost of a produced batch: checksum, validation, record scan and copy.
 //!
 //! `cargo run --release -p protocol --example batch_speed`
 #![expect(
     clippy::print_stdout,
     clippy::disallowed_methods,
     clippy::unwrap_used,
-    reason = "a measurement on a terminal, outside every shard"
+    reason = "a command-line benchmark that does not run on a shard"
 )]
 
 use std::hint::black_box;
@@ -78,7 +78,7 @@ fn batch(key: bool, value_bytes: usize) -> Vec<u8> {
     bytes
 }
 
-/// The best of several rounds: other work on the machine only ever adds.
+/// Returns the fastest of several rounds, because other load on the machine can only add time.
 fn time(mut work: impl FnMut()) -> Duration {
     let mut best = Duration::MAX;
     for _ in 0..20 {

@@ -1,8 +1,9 @@
-//! What reading a produce request and writing a fetch response cost: `cargo run --release -p protocol --example codec_cost`.
+//! Measures the cost of decoding a Produce request and encoding a Fetch response: `cargo run
+//! --release -p protocol --example codec_cost`.
 #![expect(
     clippy::print_stdout,
     clippy::disallowed_methods,
-    reason = "a measurement measures time and prints it"
+    reason = "a benchmark reads the clock and prints its results"
 )]
 
 use std::hint::black_box;
@@ -20,7 +21,8 @@ use protocol::kafka::{Api, Request, RequestHeader, ResponseFrame};
 use protocol::reader::Reader;
 use protocol::wire::{Version, Wire};
 
-/// The best of many short runs, in nanoseconds for one call: what the code costs when nobody else runs.
+/// Returns the nanoseconds per call in the fastest of many short runs, to exclude interference from
+/// other processes.
 fn best(mut call: impl FnMut()) -> f64 {
     const CALLS: u32 = 1000;
     let best = (0..200).map(|_| {
@@ -33,12 +35,12 @@ fn best(mut call: impl FnMut()) -> f64 {
     best.min().unwrap_or(Duration::MAX).as_secs_f64() * 1e9 / f64::from(CALLS)
 }
 
-/// A produce request of so many partitions, 16 KiB of records in all.
+/// Encodes a Produce request with 16 KiB of records spread over `partitions` partitions.
 fn frame(version: Version, partitions: usize) -> Vec<u8> {
     let records = vec![7; 16 * 1024 / partitions];
     let partition_data = (0..partitions)
         .map(|index| PartitionProduceData {
-            index: i32::try_from(index).expect("few"),
+            index: i32::try_from(index).expect("the index fits an i32"),
             records: Some(&records),
         })
         .collect();
@@ -56,7 +58,7 @@ fn frame(version: Version, partitions: usize) -> Vec<u8> {
         client_id: Some("producer-1"),
     };
     let mut frame = Vec::new();
-    header.encode_frame(&mut frame, &request).expect("it can be said");
+    header.encode_frame(&mut frame, &request).expect("the request is encodable");
     frame.split_off(4)
 }
 
@@ -92,7 +94,7 @@ fn main() {
             black_box(ProduceWalk::new(&mut from, header.version).expect("a request"));
         });
         println!(
-            "produce v11, 16 KiB in {partitions:>3} partitions: declared {declared:>7.0} ns, walk {walked:>7.0} ns, of it {checked:>7.0} ns to find it whole"
+            "produce v11, 16 KiB in {partitions:>3} partitions: declared {declared:>7.0} ns, walk {walked:>7.0} ns, of which validation {checked:>7.0} ns"
         );
     }
 
@@ -108,7 +110,7 @@ fn main() {
     let answered = best(|| {
         into.clear();
         ResponseFrame::write(&mut into, ProduceRequest::API, version, 1, black_box(&response))
-            .expect("it can be said");
+            .expect("the response is encodable");
     });
     println!("produce v11 response, 1 partition: {answered:.0} ns");
 
@@ -121,11 +123,11 @@ fn main() {
             let mut writer = FetchWriter::begin(&mut into, version, head).expect("a head");
             writer.topic("", TopicId::new([1; 16]), partitions).expect("a topic");
             for index in 0..partitions {
-                let partition_index = i32::try_from(index).expect("few");
+                let partition_index = i32::try_from(index).expect("the index fits an i32");
                 let partition = PartitionData { partition_index, ..Default::default() };
                 black_box(writer.partition(&partition, 16 * 1024).expect("a partition"));
             }
-            let records_bytes = writer.end(&[]).expect("as announced");
+            let records_bytes = writer.end(&[]).expect("the counts match the header");
             frame.end(&mut into, records_bytes).expect("short enough");
         });
         println!("fetch v18 response head, {partitions:>3} partitions: {headed:.0} ns");

@@ -1,13 +1,14 @@
-//! A record batch (magic 2) on its way from a socket to a segment, never copied more than once.
+//! Validation and offset assignment for record batches (magic 2). A batch is copied at most once
+//! between the socket and the segment.
 //!
 //! ```text
-//! RawBatch ── check ──▶ CheckedBatch ── copy_assigned ──▶ the log's own bytes
-//! bytes from a peer     what the header claims is true    offset and epoch are stamped
+//! RawBatch ── check ──▶ CheckedBatch ── copy_assigned ──▶ bytes in the log
+//! untrusted bytes       header is validated               offset and epoch are assigned
 //! ```
 //!
-//! `check` holds what must be true of any stored batch, also one that compaction thinned out.
-//! `check_produced` adds what a client must keep to when it produces. Records are not looked at by
-//! either: [`CheckedBatch::walk`] does that for uncompressed batches, in place.
+//! `check` validates the invariants of any stored batch, including a compacted one.
+//! `check_produced` adds the rules for batches from clients. Neither inspects the records:
+//! [`CheckedBatch::walk`] validates those in place for uncompressed batches.
 
 use zerocopy::FromBytes;
 
@@ -35,11 +36,12 @@ pub use walk::Walk;
 
 use records::Records;
 
-/// The bytes that a peer calls one batch.
+/// The unvalidated bytes of one record batch.
 #[derive(Debug, Clone, Copy)]
 pub struct RawBatch<'a>(pub &'a [u8]);
 
-/// A batch whose header is true: length, checksum and counts hold, all attributes are known.
+/// A batch with a validated header: length, checksum and counts are consistent, and all attribute
+/// bits are known.
 #[derive(Debug, Clone, Copy)]
 pub struct CheckedBatch<'a> {
     bytes: &'a [u8],
@@ -47,34 +49,38 @@ pub struct CheckedBatch<'a> {
     compression: Compression,
 }
 
-/// Who wrote a batch and where it stands in that producer's sequence.
+/// The producer id, epoch and sequence range of a batch (KIP-98).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerStamp {
-    /// The producer.
+    /// The producer id.
     pub id: ProducerId,
-    /// Which incarnation of it.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// The sequence of the first record; `None` in what a broker writes in the producer's name.
+    /// The sequence number of the first record; `None` in batches that a broker writes on the
+    /// producer's behalf.
     pub base_sequence: Option<i32>,
-    /// The sequence of the last record, after which the next batch must start.
+    /// The sequence number of the last record. The producer's next batch must start right after it.
     pub last_sequence: Option<i32>,
 }
 
-/// What a log writes over a batch's timestamps.
+/// A timestamp correction that the log applies to a batch on append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restamp {
-    /// The topic keeps append time: every record now has this one, in milliseconds since 1970.
+    /// The topic uses `LogAppendTime`: all records get this timestamp, in milliseconds since the
+    /// Unix epoch.
     LogAppendTime(i64),
-    /// The topic keeps create time and the batch misstated its largest, in milliseconds since 1970.
+    /// The topic uses `CreateTime` and the header's max timestamp was wrong. Holds the correct
+    /// value, in milliseconds since the Unix epoch.
     MaxTimestamp(i64),
 }
 
 impl<'a> RawBatch<'a> {
-    /// Splits the first batch off `bytes`, by its length field alone.
+    /// Splits the first batch off `bytes` using only its length field, and returns it with the
+    /// remaining bytes.
     ///
     /// # Errors
-    /// [`BatchError::OldMagic`] and [`BatchError::UnknownMagic`] for other formats, `Short` and
-    /// `Length` when no whole batch is there.
+    /// [`BatchError::OldMagic`] or [`BatchError::UnknownMagic`] if the magic is not 2; `Short` or
+    /// `Length` if `bytes` does not hold a complete batch.
     pub fn split_first(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), BatchError> {
         let Some(magic) = bytes.get(MAGIC_AT) else {
             return Err(BatchError::Short { actual_bytes: bytes.len() });
@@ -96,14 +102,14 @@ impl<'a> RawBatch<'a> {
         }
     }
 
-    /// Proves what must hold for any batch in a log, or says what does not.
+    /// Validates the invariants that hold for any batch in a log.
     ///
-    /// A batch may hold fewer records than its offsets span, even none: compaction removes records
-    /// and leaves the offsets alone. Control batches and append time are accepted.
+    /// A batch may contain fewer records than offsets, even none, because compaction removes
+    /// records but preserves offsets. Control batches and `LogAppendTime` are accepted.
     ///
     /// # Errors
-    /// The first rule that is broken, in the order magic, length, checksum, counts, attributes,
-    /// producer fields.
+    /// Returns the first violation, checking in this order: magic, length, checksum, counts,
+    /// attributes, producer fields.
     pub fn check(self) -> Result<CheckedBatch<'a>, BatchError> {
         let (_, rest) = Self::split_first(self.0)?;
         if !rest.is_empty() {
@@ -116,7 +122,7 @@ impl<'a> RawBatch<'a> {
             return Err(BatchError::Checksum { declared: header.crc(), computed });
         }
         let (delta, count) = (header.last_offset_delta(), header.record_count());
-        // Every number is an i32, so their sums fit an i64.
+        // All operands are `i32`, so the sums cannot overflow an `i64`.
         if delta < 0 || count < 0 || i64::from(count) > i64::from(delta) + 1 {
             return Err(BatchError::Count { last_offset_delta: delta, record_count: count });
         }
@@ -138,12 +144,12 @@ impl<'a> RawBatch<'a> {
         Ok(checked)
     }
 
-    /// Proves what must hold for a batch that a client produces: all of [`Self::check`], and
-    /// the base offset is 0, there is at least one record and as many as offsets, no control
-    /// record, no append time or delete horizon.
+    /// Validates a batch from a producer: runs [`Self::check`], then the rules below.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Fails if `check` fails, the base offset is not 0, the batch is empty, the record count
+    /// differs from the offset count, or the control, `LogAppendTime` or delete horizon flag is
+    /// set.
     pub fn check_produced(self) -> Result<CheckedBatch<'a>, BatchError> {
         let batch = self.check()?;
         let (header, attributes) = (batch.header, batch.header.attributes());
@@ -151,7 +157,7 @@ impl<'a> RawBatch<'a> {
             return Err(BatchError::BaseOffset { base_offset: header.base_offset() });
         }
         let (delta, count) = (header.last_offset_delta(), header.record_count());
-        // `check` saw that the delta is not negative.
+        // `check` has already rejected a negative delta.
         if count < 1 || delta != count - 1 {
             return Err(BatchError::Count { last_offset_delta: delta, record_count: count });
         }
@@ -169,45 +175,47 @@ impl<'a> RawBatch<'a> {
 }
 
 impl<'a> CheckedBatch<'a> {
-    /// The whole batch.
+    /// Returns the bytes of the whole batch, including the header.
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The header.
+    /// Returns the batch header.
     pub const fn header(&self) -> &'a BatchHeader {
         self.header
     }
 
-    /// The bytes after the header: records, compressed as [`Self::compression`] says.
+    /// Returns the record section after the header, compressed with [`Self::compression`].
     pub fn record_bytes(&self) -> &'a [u8] {
         &self.bytes[HEADER_BYTES..]
     }
 
-    /// How many records the batch holds. After compaction it may be fewer than
-    /// [`Self::offset_count`], down to none.
+    /// Returns the number of records. After compaction this may be less than
+    /// [`Self::offset_count`], or zero.
     pub fn record_count(&self) -> u32 {
-        u32::try_from(self.header.record_count()).expect("check refuses a negative count")
+        u32::try_from(self.header.record_count()).expect("check rejects a negative count")
     }
 
-    /// How many offsets the batch spans: the next batch starts that many after its base offset.
+    /// Returns the number of offsets the batch spans. The next batch starts at the base offset plus
+    /// this count.
     pub fn offset_count(&self) -> u32 {
-        u32::try_from(self.header.last_offset_delta()).expect("check refuses a negative delta") + 1
+        u32::try_from(self.header.last_offset_delta()).expect("check rejects a negative delta") + 1
     }
 
-    /// The first offset, as the header states it.
+    /// Returns the base offset from the header.
     pub fn base_offset(&self) -> Offset {
-        Offset::new(self.header.base_offset()).expect("check refuses a negative base offset")
+        Offset::new(self.header.base_offset()).expect("check rejects a negative base offset")
     }
 
-    /// The largest timestamp as the header states it, in milliseconds since 1970; -1 for none.
+    /// Returns the header's max timestamp in milliseconds since the Unix epoch, or -1 if there is
+    /// none.
     ///
-    /// Clients compute it; [`Self::walk`] says what it is.
+    /// The client sets this field; [`Self::walk`] computes the actual value.
     pub const fn max_timestamp(&self) -> i64 {
         self.header.max_timestamp()
     }
 
-    /// The producer, if it is idempotent.
+    /// Returns the producer id, epoch and sequences, or `None` if the producer is not idempotent.
     pub fn producer(&self) -> Option<ProducerStamp> {
         let header = self.header;
         if header.producer_id() == NO_PRODUCER {
@@ -215,16 +223,16 @@ impl<'a> CheckedBatch<'a> {
         }
         let base_sequence = Some(header.base_sequence()).filter(|sequence| *sequence >= 0);
         Some(ProducerStamp {
-            id: ProducerId::new(header.producer_id()).expect("check refuses other negative ids"),
+            id: ProducerId::new(header.producer_id()).expect("check rejects other negative ids"),
             epoch: ProducerEpoch::new(header.producer_epoch())
-                .expect("check refuses a negative epoch beside an id"),
+                .expect("check rejects a producer id with a negative epoch"),
             base_sequence,
             last_sequence: base_sequence
                 .map(|base| sequence_plus(base, header.last_offset_delta())),
         })
     }
 
-    /// How the records are compressed.
+    /// Returns the compression codec of the records.
     pub const fn compression(&self) -> Compression {
         self.compression
     }
@@ -239,16 +247,17 @@ impl<'a> CheckedBatch<'a> {
         self.header.attributes().has(Attributes::CONTROL)
     }
 
-    /// Whether the timestamps are the broker's append time.
+    /// Whether the timestamp type is `LogAppendTime`.
     pub const fn is_log_append_time(&self) -> bool {
         self.header.attributes().has(Attributes::LOG_APPEND_TIME)
     }
 
-    /// Looks at every record of an uncompressed batch, in place: lengths, varints, header counts
-    /// and offset deltas hold, and nothing is left over. Allocates nothing.
+    /// Validates every record of an uncompressed batch in place, without allocating: lengths,
+    /// varints, header counts, offset deltas, and that no bytes trail the last record.
     ///
     /// # Errors
-    /// The first record that lies. A compressed batch is [`RecordFault::Compressed`].
+    /// Fails at the first malformed record, or with [`RecordFault::Compressed`] if the batch is
+    /// compressed.
     pub fn walk(&self) -> Result<Walk, RecordError> {
         if self.compression != Compression::None {
             return Err(RecordError { index: 0, fault: RecordFault::Compressed });
@@ -256,16 +265,16 @@ impl<'a> CheckedBatch<'a> {
         walk::walk(self.header, self.record_bytes())
     }
 
-    /// Looks at every record of a compressed batch, given its decompressed record section.
+    /// Like [`Self::walk`] for a compressed batch, given its decompressed record section.
     ///
     /// # Errors
-    /// The first record that lies.
+    /// Fails at the first malformed record.
     pub fn walk_decompressed(&self, record_bytes: &[u8]) -> Result<Walk, RecordError> {
         walk::walk(self.header, record_bytes)
     }
 
-    /// The records of an uncompressed batch; those of a compressed one are not readable before
-    /// they are decompressed, so the first item is then [`RecordFault::Compressed`].
+    /// Iterates over the records of an uncompressed batch. For a compressed batch the first item is
+    /// [`RecordFault::Compressed`].
     pub fn records(&self) -> Records<'a> {
         match self.compression {
             Compression::None => Records::new(self.header, self.record_bytes()),
@@ -275,20 +284,21 @@ impl<'a> CheckedBatch<'a> {
         }
     }
 
-    /// Copies the batch to `out` and stamps its place. The checksum covers neither field.
+    /// Copies the batch to `out` and sets its base offset and leader epoch. The checksum covers
+    /// neither field.
     ///
     /// # Panics
-    /// If `out` is not as long as the batch.
+    /// If the length of `out` differs from that of the batch.
     pub fn copy_assigned(&self, base: Offset, epoch: LeaderEpoch, out: &mut [u8]) {
         out.copy_from_slice(self.bytes);
         stamp(base, epoch, out);
     }
 
-    /// Copies the batch to `out`, stamps its place, corrects its timestamps and renews the
-    /// checksum, which covers them.
+    /// Like [`Self::copy_assigned`], but also applies `restamp` and recomputes the checksum, which
+    /// covers the timestamps.
     ///
     /// # Panics
-    /// If `out` is not as long as the batch.
+    /// If the length of `out` differs from that of the batch.
     pub fn copy_restamped(
         &self,
         base: Offset,
@@ -318,7 +328,7 @@ impl<'a> CheckedBatch<'a> {
             return Err(BatchError::ProducerId { producer_id: id });
         }
         if id == NO_PRODUCER {
-            // Epoch and sequence mean nothing then, and clients leave zeros or -1 there.
+            // Without a producer id, epoch and sequence are meaningless; clients send 0 or -1.
             if self.is_transactional() {
                 return Err(BatchError::TransactionWithoutProducer);
             }
@@ -327,7 +337,7 @@ impl<'a> CheckedBatch<'a> {
         if header.producer_epoch() < 0 {
             return Err(BatchError::ProducerEpoch { epoch: header.producer_epoch() });
         }
-        // Markers and the offsets that a transaction commits have no sequence; everything else of a producer has one.
+        // Only transaction markers and transactional offset commits may lack a sequence number.
         let may_lack = self.is_control() || self.is_transactional();
         if sequence < 0 && !(may_lack && sequence == -1) {
             return Err(BatchError::Sequence { producer_id: id, base_sequence: sequence });
@@ -336,7 +346,7 @@ impl<'a> CheckedBatch<'a> {
     }
 }
 
-/// Stamps base offset and leader epoch over those of the batch at the front of `out`.
+/// Overwrites the base offset and leader epoch of the batch at the start of `out`.
 ///
 /// # Panics
 /// If `out` is shorter than a header.
@@ -345,7 +355,7 @@ pub fn stamp(base: Offset, epoch: LeaderEpoch, out: &mut [u8]) {
     out[LEADER_EPOCH_AT..MAGIC_AT].copy_from_slice(&epoch.get().to_be_bytes());
 }
 
-/// The sequence `count` records after `sequence`; sequences wrap from `i32::MAX` to 0.
+/// Adds `count` to a sequence number, wrapping from `i32::MAX` to 0.
 pub const fn sequence_plus(sequence: i32, count: i32) -> i32 {
     // In two's complement, clearing the sign after a wrapping sum is the sum modulo 2^31.
     sequence.wrapping_add(count) & i32::MAX

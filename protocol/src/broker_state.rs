@@ -1,13 +1,14 @@
 //! The state of a registered broker, as sent in heartbeat responses and stored in metadata records.
 
-/// What a registered broker may do.
+/// The state of a registered broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum BrokerState {
-    /// Not heard of, or not ready yet: it may not lead, and is in an in-sync set only as its last member.
+    /// Missing heartbeats or not yet ready. The broker cannot lead, and stays in an ISR only as its
+    /// last member.
     Fenced,
-    /// It leads and follows.
+    /// Active: the broker can be a leader or a follower.
     #[default]
     Serving,
-    /// Its leaderships are moving away, because it wants to stop.
+    /// In controlled shutdown: leadership is moving to other brokers.
     Leaving,
 }

@@ -1,29 +1,29 @@
-//! Counters of who came last: the higher always wins, the lower is fenced.
+//! Leader and producer epochs. A higher epoch fences all lower ones.
 
 use std::fmt;
 
-/// Counts the leaders a partition has had. Stamped into every batch.
+/// A partition's leader epoch: incremented on each leader change and stored in every batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LeaderEpoch(i32);
 
 impl LeaderEpoch {
-    /// What the wire carries where an epoch is unknown.
+    /// The wire value for an unknown epoch.
     pub const NONE: i32 = -1;
-    /// A partition's first leader.
+    /// The epoch of a partition's first leader.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts only counts that a partition can have reached.
+    /// Returns `None` if `value` is negative.
     pub const fn new(value: i32) -> Option<Self> {
         if value >= 0 { Some(Self(value)) } else { None }
     }
 
-    /// The next leader's epoch, or `None` after two thousand million leaders.
+    /// Returns the next epoch, or `None` on overflow.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    /// The number as the wire carries it.
+    /// Returns the wire value.
     pub const fn get(self) -> i32 {
         self.0
     }
@@ -35,30 +35,31 @@ impl fmt::Display for LeaderEpoch {
     }
 }
 
-/// Counts the incarnations of one producer id, so that an older one can be fenced (KIP-98).
+/// The epoch of a producer id, used to fence older producer instances (KIP-98).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ProducerEpoch(i16);
 
 impl ProducerEpoch {
-    /// What the wire carries where there is no producer.
+    /// The wire value for a batch without a producer.
     pub const NONE: i16 = -1;
-    /// A producer's first incarnation.
+    /// A producer's first epoch.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts only counts that a producer can have reached.
+    /// Returns `None` if `value` is negative.
     pub const fn new(value: i16) -> Option<Self> {
         if value >= 0 { Some(Self(value)) } else { None }
     }
 
-    /// The next incarnation, or `None` when the id is used up and a new one is needed.
+    /// Returns the next epoch, or `None` if the epochs are exhausted and a new producer id is
+    /// needed.
     ///
-    /// Kafka never hands out `i16::MAX` to a client: it is kept for fencing.
+    /// Kafka reserves `i16::MAX` for fencing and never assigns it to a client.
     #[must_use]
     pub const fn next(self) -> Option<Self> {
         if self.0 < i16::MAX - 1 { Some(Self(self.0 + 1)) } else { None }
     }
 
-    /// The number as the wire carries it.
+    /// Returns the wire value.
     pub const fn get(self) -> i16 {
         self.0
     }

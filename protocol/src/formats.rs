@@ -5,40 +5,42 @@
 //! bytes that an older program would read begins a row here, and asks `metadata::Image::formats`
 //! before it writes them.
 
-/// The feature that says at which level a cluster's formats are, by the name that Kafka's tools show.
+/// The name of the feature that holds the format level, as shown by Kafka's tools.
 pub const FORMATS: &str = "corelog.version";
 
-/// The level of a cluster that nothing was decided about.
+/// The level of a cluster whose metadata does not record one.
 pub const FIRST: i16 = 1;
 
-/// What is in use from the second level on: registrations are remembered on both sides.
+/// From this level on, both the broker and the controller persist broker registrations.
 pub const REGISTRATIONS: i16 = 2;
 
-/// The newest level that this program knows.
+/// The highest level that this release supports.
 pub const NEWEST: i16 = REGISTRATIONS;
 
-/// What each level brings, for operators.
+/// A description of each level, for operators.
 pub const LEVELS: &[(i16, &str)] = &[
-    (FIRST, "everything up to the release that brought levels"),
+    (FIRST, "all formats up to the release that introduced format levels"),
     (
         REGISTRATIONS,
-        "a broker whose directory was restored from a copy older than its last start is noticed; where others have its \
-         records, they are copied again",
+        "a broker whose directory was restored from a copy older than its last start is detected; if other replicas have its \
+         records, they are replicated again",
     ),
 ];
 
 const _: () = assert!(LEVELS.len() == NEWEST as usize);
 
-/// What a member knows that says `told` in its hello; older programs say nothing.
+/// Returns the highest format level that a peer supports, given the value from its handshake. Older
+/// releases send 0.
 pub fn known_by(told: u16) -> i16 {
     i16::try_from(told).unwrap_or(i16::MAX).max(FIRST)
 }
 
-/// Why a release that knows the levels up to `known` cannot work with formats of `level`; nothing if it can.
+/// Returns an error message if the cluster's `level` exceeds `supported`, the highest level of this
+/// release.
 pub fn too_new(level: i16, known: i16) -> Option<String> {
     (level > known).then(|| {
         format!(
-            "formats are at level {level}, and this release knows levels up to {known}: run a newer release"
+            "formats are at level {level}, and this release supports levels up to {known}: run a newer release"
         )
     })
 }

@@ -1,39 +1,44 @@
-//! Cuts a byte stream into Kafka's frames, and recognises peers that speak something else.
+//! Splits a byte stream into Kafka frames and detects peers that use another protocol.
 //!
-//! A frame is a big-endian 32-bit length and so many bytes. The length is judged before a byte of the frame is waited
-//! for, so that a lie costs nothing.
+//! A frame is a big-endian 32-bit length followed by that many bytes. The length is validated
+//! before waiting for the body, so a false length consumes no resources.
 
 use crate::kafka::RequestHead;
 
-/// How many bytes the length takes.
+/// The size of the length prefix, in bytes.
 pub const PREFIX_BYTES: usize = 4;
 
-/// The largest request that Kafka's brokers take by default.
+/// Kafka's default maximum request size, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// A first length that no Kafka peer sends. The connection cannot go on: where the next frame begins is unknown.
+/// An invalid length prefix. The connection must be closed, because the next frame boundary is
+/// unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// More than the limit in force.
+    /// The length exceeds the configured limit.
     #[error("a frame of {bytes} bytes where at most {max_bytes} are allowed")]
     TooLarge {
-        /// What was announced.
+        /// The declared length, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit, in bytes.
         max_bytes: usize,
     },
-    /// Less than any request has, or a negative length.
+    /// The length is negative or smaller than any request.
     #[error("a frame of {0} bytes is not a request")]
     TooSmall(i32),
-    /// The peer begins a TLS handshake on a port without TLS.
-    #[error("the peer speaks TLS to a port without it (check security.protocol)")]
+    /// The peer started a TLS handshake on a plaintext port.
+    #[error("the peer sent a TLS handshake to a plaintext port (check security.protocol)")]
     Tls,
-    /// The peer speaks HTTP.
-    #[error("the peer speaks HTTP to a Kafka port")]
+    /// The peer sent an HTTP request.
+    #[error("the peer sent an HTTP request to a Kafka port")]
     Http,
 }
 
-/// How many bytes follow the prefix; judged for a request, which is at least [`RequestHead::BYTES`] long.
+/// Validates a request's length prefix and returns the number of bytes that follow it.
+///
+/// # Errors
+/// Fails if the length is below [`RequestHead::BYTES`] or above `max_bytes`. Oversized lengths that
+/// match TLS or HTTP get their own errors.
 pub fn request_bytes(prefix: [u8; PREFIX_BYTES], max_bytes: usize) -> Result<usize, FrameError> {
     let length = i32::from_be_bytes(prefix);
     let Ok(bytes) = usize::try_from(length) else { return Err(FrameError::TooSmall(length)) };
@@ -51,28 +56,31 @@ pub fn request_bytes(prefix: [u8; PREFIX_BYTES], max_bytes: usize) -> Result<usi
     })
 }
 
-/// How requests of HTTP begin; the last one is HTTP/2.
+/// The first four bytes of HTTP requests. The last entry is the HTTP/2 preface.
 const HTTP: [&[u8; 4]; 10] =
     [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"CONN", b"OPTI", b"TRAC", b"PATC", b"PRI "];
 
-/// What stands at the front of a stream.
+/// The result of looking for a frame at the start of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Front<'a> {
-    /// A whole frame, without its prefix; the next one begins at `rest`.
+    /// A complete frame, without its length prefix.
     Frame {
-        /// Header and body.
+        /// The request header and body.
         frame: &'a [u8],
-        /// What came after it.
+        /// The bytes after the frame.
         rest: &'a [u8],
     },
-    /// Not yet a whole frame.
+    /// The stream does not yet hold a complete frame.
     Partial {
-        /// How many bytes the stream must have before there can be more to say: the prefix, then the whole frame.
+        /// The total stream length needed to make progress: first the prefix, then the whole frame.
         needed_bytes: usize,
     },
 }
 
-/// Looks at what a peer sent so far.
+/// Returns the first frame in `stream`, or the number of bytes needed to complete it.
+///
+/// # Errors
+/// Fails if the length prefix is invalid; see [`request_bytes`].
 pub fn front(stream: &[u8], max_bytes: usize) -> Result<Front<'_>, FrameError> {
     let Some((&prefix, behind)) = stream.split_first_chunk() else {
         return Ok(Front::Partial { needed_bytes: PREFIX_BYTES });

@@ -1,4 +1,4 @@
-//! Who is meant: topics, partitions, brokers and producers, each with a type of its own.
+//! Identifier types for topics, partitions, brokers and producers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,18 +6,18 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// Names a topic for ever. A name may be used again after deletion; an id never is.
+/// A topic's unique id. Unlike a topic name, an id is never reused after deletion.
 ///
-/// Sixteen bytes as Kafka sends a UUID (KIP-516). All zeros means "no id" on the wire and never names a real topic.
-/// Shown and parsed as Kafka does: URL-safe base64 without padding, 22 characters.
+/// A 16-byte UUID (KIP-516). All zeros means "no id" on the wire and never identifies a topic.
+/// Formatted and parsed as in Kafka: 22 characters of URL-safe base64 without padding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TopicId([u8; 16]);
 
 impl TopicId {
-    /// What the wire carries where a topic id is missing.
+    /// The wire value for a missing topic id.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// Takes the sixteen bytes in wire order.
+    /// Creates an id from 16 bytes in wire order.
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
@@ -27,7 +27,7 @@ impl TopicId {
         self.0
     }
 
-    /// Whether this is the placeholder that names no topic.
+    /// Whether this is [`Self::ZERO`], which identifies no topic.
     pub const fn is_zero(self) -> bool {
         u128::from_be_bytes(self.0) == 0
     }
@@ -45,7 +45,7 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// Text that is no topic id.
+/// The error returned when a string is not a valid topic id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a topic id is 22 characters of URL-safe base64")]
 pub struct InvalidTopicId;
@@ -70,12 +70,12 @@ impl PartitionIndex {
     /// The first partition of every topic.
     pub const ZERO: Self = Self(0);
 
-    /// Accepts only numbers that a partition can have.
+    /// Returns `None` if `value` is negative.
     pub const fn new(value: i32) -> Option<Self> {
         if value >= 0 { Some(Self(value)) } else { None }
     }
 
-    /// The number as the wire carries it.
+    /// Returns the wire value.
     pub const fn get(self) -> i32 {
         self.0
     }
@@ -92,7 +92,7 @@ impl fmt::Display for PartitionIndex {
 pub struct TopicPartition {
     /// The topic.
     pub topic: TopicId,
-    /// Which of its partitions.
+    /// The partition index within the topic.
     pub index: PartitionIndex,
 }
 
@@ -102,23 +102,23 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Names a broker within its cluster. Kafka calls it the node id.
+/// A broker's id within its cluster (Kafka's node id).
 ///
-/// Not negative, and below 2^30: Kafka's clients give the connection to a group's coordinator the id
-/// `i32::MAX - node id`, which must not meet a broker's own.
+/// The range is `0..2^30`. Kafka clients use `i32::MAX - node id` for the connection to a group
+/// coordinator, which must not collide with a real broker id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BrokerId(i32);
 
 impl BrokerId {
-    /// The first number that no broker may have.
+    /// The exclusive upper bound for broker ids.
     pub const END: i32 = 1 << 30;
 
-    /// Accepts only numbers that a broker may have.
+    /// Returns `None` unless `value` is in `0..END`.
     pub const fn new(value: i32) -> Option<Self> {
         if value >= 0 && value < Self::END { Some(Self(value)) } else { None }
     }
 
-    /// The number as the wire carries it.
+    /// Returns the wire value.
     pub const fn get(self) -> i32 {
         self.0
     }
@@ -130,20 +130,20 @@ impl fmt::Display for BrokerId {
     }
 }
 
-/// Names an idempotent or transactional producer (KIP-98).
+/// The id of an idempotent or transactional producer (KIP-98).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(i64);
 
 impl ProducerId {
-    /// What batches carry that no idempotent producer wrote.
+    /// The wire value in batches from non-idempotent producers.
     pub const NONE: i64 = -1;
 
-    /// Accepts only numbers that a producer can have.
+    /// Returns `None` if `value` is negative.
     pub const fn new(value: i64) -> Option<Self> {
         if value >= 0 { Some(Self(value)) } else { None }
     }
 
-    /// The number as the wire carries it.
+    /// Returns the wire value.
     pub const fn get(self) -> i64 {
         self.0
     }

@@ -1,4 +1,4 @@
-//! The Kafka protocol: one file per API, the table of APIs, and the headers around every message.
+//! The Kafka wire protocol: one module per API, the API table, and request and response headers.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;

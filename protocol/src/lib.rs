@@ -1,4 +1,5 @@
-//! The words every other crate speaks: ids, offsets, record batches, both dialects. No I/O, no clock.
+//! Types shared by all crates: ids, offsets, record batches, metadata, and the Kafka and native
+//! wire protocols. Performs no I/O and reads no clock.
 
 pub mod batch;
 mod broker_state;

@@ -1,20 +1,23 @@
-//! `message!`: a Kafka message declared once, read and written in every version.
+//! The `message!` macro, which generates the codec for all versions of a Kafka message from one
+//! declaration.
 
-/// Declares wire structures and derives their [`Wire`](crate::wire::Wire) form, defaults and version checks.
+/// Declares wire structures and derives their [`Wire`](crate::wire::Wire) implementation, defaults
+/// and version checks.
 ///
 /// ```text
-/// struct PartitionProduced<'a> {                        'a only where text or bytes are borrowed
-///     index: i32, in 0..;                               carried by all versions
-///     log_start_offset: i64 = -1, in 5.., else ignored; another default than zero; dropped silently before version 5
+/// struct PartitionProduced<'a> {                        'a only if strings or bytes are borrowed
+///     index: i32, in 0..;                               present in all versions
+///     log_start_offset: i64 = -1, in 5.., else ignored; non-zero default; silently dropped before version 5
 ///     record_errors: Option<Vec<RecordError<'a>>>, in 8.., nullable 9..;   may be null from version 9 on
-///     topics: Vec<TopicProduced<'a>>, in 0.., capped Topics;               counts against a limit of the message
+///     topics: Vec<TopicProduced<'a>>, in 0.., capped Topics;               counts against a per-message limit
 /// } tagged {
-///     0 => current_leader: CurrentLeader, in 10..;      travels in the tag section, only when it is not the default
+///     0 => current_leader: CurrentLeader, in 10..;      tagged field, encoded only if not the default
 /// }
 /// ```
-/// A field that is not `else ignored` and not at its default makes encoding fail in versions that do not carry it:
-/// dropping it would change what the message says. An `Option` without `nullable` may be null in all its versions.
-/// The clauses come in the order `in`, `nullable`, `capped`, `else ignored`.
+/// Encoding fails if a field has a non-default value in a version that lacks it, because dropping
+/// the value would change the message's meaning; `else ignored` disables this check. An `Option`
+/// without `nullable` may be null in all its versions. Clauses must appear in the order `in`,
+/// `nullable`, `capped`, `else ignored`.
 #[macro_export]
 macro_rules! message {
     ($(
@@ -178,8 +181,9 @@ macro_rules! message {
                     ])
                 }
             });
-            // A structure that may be null has a byte before it: one, or -1 for null; within a tagged field, 0 for null.
-            // Few are, and what is inline is compiled only where it is used.
+            // A nullable structure is prefixed with one byte: 1 if present, -1 if null (0 if null
+            // inside a tagged field). Few structures are nullable; `#[inline]` means these
+            // functions are compiled only where used.
             $crate::message!(@wire [$life] [Option<$self>] {
                 #[inline]
                 fn decode(from: &mut Reader<$life>, version: Version) -> Result<Self, DecodeError> {

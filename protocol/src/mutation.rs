@@ -75,7 +75,7 @@ pub fn on(bug: Bug) -> bool {
     *chosen == Some(bug)
 }
 
-/// Seeded bugs are not compiled in.
+/// Always false: seeded bugs are not compiled in.
 #[cfg(not(feature = "mutation"))]
 #[inline]
 pub const fn on(_bug: Bug) -> bool {

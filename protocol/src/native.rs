@@ -1,15 +1,16 @@
-//! The native dialect: frames with FlatBuffers headers, between brokers, coordinators and the
-//! Rust client. `docs/native-protocol.md` describes it.
+//! The native protocol: frames with FlatBuffers headers, used by brokers, coordinators and the Rust
+//! client. See `docs/native-protocol.md`.
 //!
 //! ```text
-//! frame_size ──▶ Frame::parse ──▶ produce::RequestView::read ──▶ entries and their batches
-//! buffer until    lengths and      the header is verified,        borrowed from the frame
-//! it is whole     checksum hold    entries and payload agree
+//! frame_size ──▶ Frame::parse ──▶ ProduceRequestView::read ──▶ entries and their batches
+//! buffer until    validates        verifies the header and     borrowed from the frame
+//! complete        lengths, CRC     the payload length
 //!
-//! produce::Request { .. }.encode(correlation, &mut encoder) ──▶ head; the payload is sent behind it
+//! ProduceRequest { .. }.encode(correlation, &mut encoder) ──▶ head; send the payload after it
 //! ```
-//! Every message has a plain struct to encode it from, and is read back as one if it is flat or
-//! as a view if it holds lists, so reading allocates nothing. Generated code stays in here.
+//! Every message is encoded from a plain struct. Flat messages decode to that struct and messages
+//! with lists decode to a view, so decoding does not allocate. The generated code is private to
+//! this module.
 
 mod encoder;
 mod frame;
@@ -53,7 +54,7 @@ pub use frame::{
     PAYLOAD_BYTES_MAX, PREFIX_BYTES, TABLES_MAX, frame_size, payload_at,
 };
 
-/// The version of the native protocol that this release speaks.
+/// The native protocol version of this release.
 pub const VERSION: u16 = 1;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A record's place in its partition.
+//! The offset of a record in its partition.
 
 use std::fmt;
 
@@ -7,28 +7,28 @@ use std::fmt;
 pub struct Offset(i64);
 
 impl Offset {
-    /// Where every partition begins.
+    /// The first offset of every partition.
     pub const ZERO: Self = Self(0);
-    /// Beyond every record.
+    /// An offset above every record.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// Accepts only positions that can exist.
+    /// Returns `None` if `value` is negative.
     pub const fn new(value: i64) -> Option<Self> {
         if value >= 0 { Some(Self(value)) } else { None }
     }
 
-    /// The position `count` records later, at most [`Offset::MAX`].
+    /// Adds `count`, saturating at [`Offset::MAX`].
     #[must_use]
     pub const fn plus(self, count: u32) -> Self {
         Self(self.0.saturating_add(count as i64))
     }
 
-    /// How many records lie from `base` up to here; zero if `base` is not before.
+    /// Returns `self - base`, or zero if `base` is not smaller.
     pub const fn since(self, base: Self) -> u64 {
         if self.0 > base.0 { self.0.abs_diff(base.0) } else { 0 }
     }
 
-    /// The number as the wire carries it.
+    /// Returns the wire value.
     pub const fn get(self) -> i64 {
         self.0
     }

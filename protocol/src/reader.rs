@@ -1,4 +1,4 @@
-//! Bounds-checked, budgeted reading of big-endian wire bytes.
+//! A reader for big-endian wire data, with bounds checks and a memory budget.
 
 /// Why bytes could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -6,64 +6,65 @@ pub enum DecodeError {
     /// The input ended before the value did.
     #[error("wanted {wanted_bytes} more bytes where only {left_bytes} are left")]
     Truncated {
-        /// How many bytes the value needs.
+        /// The number of bytes needed.
         wanted_bytes: usize,
-        /// How many there are.
+        /// The number of bytes remaining.
         left_bytes: usize,
     },
     /// A negative length other than the -1 that means null.
-    #[error("a length of {0}")]
+    #[error("invalid length {0}")]
     BadLength(i64),
-    /// More items than the bytes left could hold.
+    /// An array count exceeds what the remaining bytes could hold.
     #[error("{count} items cannot be in {left_bytes} bytes")]
     BadCount {
-        /// The number of items announced.
+        /// The declared number of items.
         count: usize,
-        /// How many bytes are left for them.
+        /// The number of bytes remaining.
         left_bytes: usize,
     },
-    /// More of something than one message may carry.
+    /// A per-message limit was exceeded.
     #[error("more {0} than a message may carry")]
     OverCap(Cap),
-    /// The decoded message would take more memory than its size on the wire justifies.
+    /// The decoded message would exceed its memory budget.
     #[error("the message would grow past {ALLOCATED_PER_BYTE} times its size in memory")]
     OverBudget,
-    /// Text that is not UTF-8.
+    /// A string is not valid UTF-8.
     #[error("text that is not UTF-8")]
     BadText,
     /// A varint longer than its type allows.
-    #[error("a varint that does not end in time")]
+    #[error("a varint that is too long")]
     BadVarint,
     /// A null where the schema has none.
     #[error("a null where there must be a value")]
     UnexpectedNull,
     /// A tagged field that is longer than its value.
-    #[error("tagged field {tag} has {left_bytes} bytes behind its value")]
+    #[error("tagged field {tag} has {left_bytes} bytes after its value")]
     BadTag {
         /// The field's tag.
         tag: u32,
         /// How many bytes remained.
         left_bytes: usize,
     },
-    /// Bytes behind the end of the message.
-    #[error("{0} bytes behind the message's end")]
+    /// Extra bytes follow the message.
+    #[error("{0} bytes after the end of the message")]
     Trailing(usize),
 }
 
-/// What is counted over a whole message, so that a small frame cannot ask for much work.
+/// A quantity that is limited per message, so that a small frame cannot cause a lot of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Cap {
-    /// Topics, whatever array they are in.
+    /// Topics, across all arrays.
     Topics,
     /// Partitions, over all topics.
     Partitions,
-    /// Groups and other keys that name a coordinator.
+    /// Group ids and other coordinator keys.
     Groups,
     /// Tagged fields in one section.
     Tags,
     /// Bytes of one string.
     StringBytes,
-    /// Topics and partitions times the longest text before them, see [`REPEATED_BYTES_MAX`].
+    /// The number of topics and partitions times the longest preceding string; see
+    /// [`REPEATED_BYTES_MAX`].
     RepeatedBytes,
     /// Items of all other arrays together.
     #[default]
@@ -84,7 +85,7 @@ impl std::fmt::Display for Cap {
     }
 }
 
-/// How much of each thing one message may carry.
+/// The per-message limits, one for each [`Cap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// See [`Cap::Topics`].
@@ -102,7 +103,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// What a broker accepts from a client it does not know.
+    /// The limits for requests from untrusted clients.
     pub const REQUEST: Self = Self {
         topics: 10_000,
         partitions: 100_000,
@@ -111,7 +112,7 @@ impl Limits {
         string_bytes: 32_767,
         items: 1_000_000,
     };
-    /// What a client accepts from the broker it asked: clusters may be large.
+    /// The limits for responses, which are higher because clusters may be large.
     pub const RESPONSE: Self = Self {
         topics: 1_000_000,
         partitions: 10_000_000,
@@ -124,35 +125,39 @@ impl Limits {
 
 /// How many bytes a decoded message may allocate for each byte of its wire form.
 pub const ALLOCATED_PER_BYTE: usize = 8;
-/// What every message may allocate besides: it lets small honest messages with one-letter names pass.
+/// A fixed allocation allowance per message in bytes, so that small valid messages with
+/// one-character names fit the budget.
 pub const ALLOCATED_BASE: usize = 1024;
-/// The same for messages of many small lists in lists: a part of an application of Kafka Streams takes 160 bytes for 8.
+/// The per-byte allowance for messages with many small nested lists. A Kafka Streams subtopology
+/// takes 160 bytes in memory for 8 on the wire.
 const ROOMY_PER_BYTE: usize = 32;
-/// So many of a message's bytes may be of that kind.
+/// The number of input bytes to which the relaxed allowance applies.
 const ROOMY_BYTES_MAX: usize = 1 << 20;
 
-/// A name stands once in a request, but is looked up, and may be copied, for each topic or partition that follows. This is more than
-/// the longest name of a topic takes for as many partitions as there may be.
+/// Limits name length times entry count, in bytes. A name appears once in a request but is looked
+/// up, and may be copied, for each topic or partition that follows. The limit exceeds the longest
+/// topic name times the maximum partition count.
 pub const REPEATED_BYTES_MAX: usize = 64 << 20;
 
-/// A cursor over borrowed bytes. Reading never copies and never panics, and all that it allocates for arrays is taken
-/// from a budget of [`ALLOCATED_BASE`] plus [`ALLOCATED_PER_BYTE`] times the input.
+/// A cursor over borrowed bytes that never copies or panics. Array allocations are charged to a
+/// budget of [`ALLOCATED_BASE`] plus [`ALLOCATED_PER_BYTE`] times the input size.
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     rest: &'a [u8],
     /// Bytes that arrays may still allocate.
     budget: usize,
-    /// What is left of each limit; strings and tags are limits of one, not of all.
+    /// The remaining allowance for each limit. String and tag limits apply per item and are not
+    /// decremented.
     left: Limits,
-    /// What the next array counts as.
+    /// The limit that the next array is charged to.
     next_cap: Cap,
-    /// The longest text so far, and what is left of [`REPEATED_BYTES_MAX`].
+    /// The length of the longest string so far, and the remainder of [`REPEATED_BYTES_MAX`].
     text_bytes_max: usize,
     repeated_bytes: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the first byte.
+    /// Creates a reader at the start of `bytes`.
     pub const fn new(bytes: &'a [u8], limits: Limits) -> Self {
         let budget = bytes.len().saturating_mul(ALLOCATED_PER_BYTE).saturating_add(ALLOCATED_BASE);
         Self {
@@ -165,17 +170,17 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads what a client sent, within [`Limits::REQUEST`] and [`REPEATED_BYTES_MAX`].
+    /// Creates a reader for a request, with [`Limits::REQUEST`] and [`REPEATED_BYTES_MAX`].
     pub const fn request(bytes: &'a [u8]) -> Self {
         Self { repeated_bytes: REPEATED_BYTES_MAX, ..Self::new(bytes, Limits::REQUEST) }
     }
 
-    /// Reads what a broker answered, within [`Limits::RESPONSE`].
+    /// Creates a reader for a response, with [`Limits::RESPONSE`].
     pub const fn response(bytes: &'a [u8]) -> Self {
         Self::new(bytes, Limits::RESPONSE)
     }
 
-    /// Lets a message that is made of many small lists take the memory for them, up to 32 MiB.
+    /// Raises the memory budget, up to 32 MiB, for messages that consist of many small lists.
     pub const fn roomy(mut self) -> Self {
         let bytes = self.rest.len();
         let bytes = if bytes < ROOMY_BYTES_MAX { bytes } else { ROOMY_BYTES_MAX };
@@ -238,7 +243,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::BadVarint)
     }
 
-    /// Takes text of a known length.
+    /// Reads a UTF-8 string of `bytes` bytes.
     #[inline]
     pub(crate) fn text(&mut self, bytes: usize) -> Result<&'a str, DecodeError> {
         if bytes > self.left.string_bytes as usize {
@@ -251,12 +256,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Says what the items of the array that comes next count as.
+    /// Sets the limit that the next array is charged to.
     pub const fn cap_next(&mut self, cap: Cap) {
         self.next_cap = cap;
     }
 
-    /// Pays for an array before a byte of it is reserved: its items must fit the bytes left, the limit of their kind,
+    /// Checks an array before it is allocated: its items must fit the remaining bytes, their limit
     /// and the memory budget.
     #[inline]
     pub(crate) fn claim(
@@ -286,10 +291,11 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Walks a tag section, handing each field's tag to `known` with the reader confined to the field's bytes.
+    /// Reads a tag section. Calls `known` for each field with its tag and the reader restricted to
+    /// the field's bytes.
     ///
-    /// A field that `known` does not read (it answers false) is skipped; one that it reads must be read to its end.
-    /// If a tag comes twice the later one wins, as in Kafka's own decoders.
+    /// If `known` returns false, the field is skipped; otherwise it must have consumed the whole
+    /// field. If a tag is repeated, the last value wins, as in Kafka.
     #[inline]
     pub fn tags(
         &mut self,
@@ -303,7 +309,7 @@ impl<'a> Reader<'a> {
         self.tags_present(&mut { known })
     }
 
-    /// Not generic: there would be a copy for each of 400 structures.
+    /// Not generic, to avoid one copy for each of about 400 structures.
     #[cold]
     fn tags_present(
         &mut self,
@@ -326,7 +332,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Bytes not yet read.
+    /// Returns the number of unread bytes.
     pub const fn left_bytes(&self) -> usize {
         self.rest.len()
     }
@@ -336,7 +342,10 @@ impl<'a> Reader<'a> {
         self.rest
     }
 
-    /// Insists that everything was read.
+    /// Checks that all input has been read.
+    ///
+    /// # Errors
+    /// [`DecodeError::Trailing`] if bytes remain.
     pub const fn finish(self) -> Result<(), DecodeError> {
         if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing(self.rest.len())) }
     }

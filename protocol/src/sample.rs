@@ -1,26 +1,26 @@
-//! Values for tests: unlike the defaults, unlike each other, the same in every run.
+//! Deterministic sample values for tests, distinct from the defaults and from each other.
 
-/// Hands out values in a fixed order.
+/// Generates sample values in a fixed order.
 #[derive(Debug)]
 pub struct Sampler {
     drawn: i64,
-    /// What every boolean is.
+    /// The value of every boolean.
     pub flag: bool,
-    /// Whether lists are to be empty and everything that may be null is to be null.
+    /// Whether lists are empty and nullable fields are null.
     pub empty: bool,
-    /// How many items a list has otherwise.
+    /// The length of non-empty lists.
     items: usize,
-    /// Whether text is as short as it can be, and not always new.
+    /// Whether all strings are the same single character.
     terse: bool,
 }
 
 impl Sampler {
-    /// Starts anew.
+    /// Creates a sampler.
     pub const fn new(flag: bool, empty: bool) -> Self {
         Self { drawn: 0, flag, empty, items: 2, terse: false }
     }
 
-    /// Starts anew, with so many items a list and the shortest text there is.
+    /// Creates a sampler with `items` items per list and one-character strings.
     pub const fn terse(items: usize) -> Self {
         Self { drawn: 0, flag: true, empty: false, items, terse: true }
     }
@@ -31,7 +31,7 @@ impl Sampler {
         (self.drawn - 1) % 120 + 1
     }
 
-    /// A short word that was not used before. It is never freed: tests end.
+    /// Returns a short, unique string. The string is leaked, which is acceptable in tests.
     pub fn text(&mut self) -> &'static str {
         self.drawn += 1;
         if self.terse {
@@ -40,7 +40,7 @@ impl Sampler {
         Box::leak(format!("text{}", self.drawn).into_boxed_str())
     }
 
-    /// How many items a list gets.
+    /// Returns the length for sampled lists.
     pub const fn items(&self) -> usize {
         if self.empty { 0 } else { self.items }
     }

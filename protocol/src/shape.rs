@@ -1,36 +1,37 @@
-//! What a type is on the wire, as a value: how the tests hold `message!` declarations against Kafka's own definitions.
+//! Runtime descriptions of wire types, used by tests to compare `message!` declarations with
+//! Kafka's definitions.
 
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 
 use crate::wire::{Version, Wire};
 
-/// A type.
+/// The schema of a wire type.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Shape {
-    /// By Kafka's name, such as `int32`.
+    /// A primitive type, by its Kafka name, such as `int32`.
     Plain(&'static str),
-    /// The same, or null.
+    /// A nullable type.
     Nullable(Box<Self>),
     /// A list.
     Array(Box<Self>),
-    /// Fields in order: those that always travel, then the tagged ones.
+    /// A structure: its regular fields in order, then its tagged fields.
     Struct(Vec<Field>),
 }
 
 /// A field of a structure.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Field {
-    /// Our name for it.
+    /// The field's Rust name.
     pub name: &'static str,
-    /// Its type.
+    /// The field's type.
     pub shape: Shape,
-    /// The versions that carry it.
+    /// The versions that include the field.
     pub versions: RangeInclusive<i16>,
-    /// The versions in which it may be null; those that carry it, if nothing else is said.
+    /// The versions in which the field is nullable; `None` means the same as `versions`.
     pub nullable: Option<RangeInclusive<i16>>,
-    /// Its tag, if it has one.
+    /// The tag, for a tagged field.
     pub tag: Option<u32>,
-    /// Its default value, as a version without compact lengths writes it; nothing for a structure, unless it is null.
+    /// The default value in non-flexible encoding; empty for a non-null structure.
     pub default: Vec<u8>,
 }
 
@@ -59,7 +60,7 @@ impl Field {
     }
 }
 
-/// First and last version of any range.
+/// Converts any version range to an inclusive one.
 pub fn span(versions: &impl RangeBounds<i16>) -> RangeInclusive<i16> {
     let first = match versions.start_bound() {
         Bound::Included(first) => *first,

@@ -1,15 +1,16 @@
-//! The zigzag varints inside a record: seven bits per byte, least significant group first.
+//! The zigzag varints in records: seven bits per byte, least significant group first.
 //!
-//! One- and two-byte values are the rule (lengths below 8,192, small deltas), so they are decoded
-//! inline; longer ones go through a cold loop. Numbers that do not fit their type are refused; a
-//! longer encoding than necessary is accepted, as Kafka accepts it.
+//! One- and two-byte values are the common case (lengths below 8,192 and small deltas) and are
+//! decoded inline; longer ones use a cold loop. Values that overflow their type are rejected.
+//! Non-minimal encodings are accepted, as in Kafka.
 
 /// The most bytes that a 32-bit varint may take.
 pub const VARINT_BYTES_MAX: usize = 5;
 /// The most bytes that a 64-bit varint may take.
 pub const VARLONG_BYTES_MAX: usize = 10;
 
-/// Takes a signed 32-bit varint off the front; `None` if it is cut short or does not fit.
+/// Decodes a signed 32-bit varint and returns it with the remaining bytes; `None` if it is
+/// truncated or overflows.
 #[inline]
 pub fn take_i32(bytes: &[u8]) -> Option<(i32, &[u8])> {
     match bytes {
@@ -21,7 +22,8 @@ pub fn take_i32(bytes: &[u8]) -> Option<(i32, &[u8])> {
     }
 }
 
-/// Takes a signed 64-bit varint off the front; `None` if it is cut short or does not fit.
+/// Decodes a signed 64-bit varint and returns it with the remaining bytes; `None` if it is
+/// truncated or overflows.
 #[inline]
 pub fn take_i64(bytes: &[u8]) -> Option<(i64, &[u8])> {
     match bytes {
@@ -74,7 +76,7 @@ fn take_long(bytes: &[u8], bytes_max: usize) -> Option<(u64, &[u8])> {
     for (at, byte) in bytes.iter().take(bytes_max).enumerate() {
         let shift = 7 * u32::try_from(at).expect("at most ten bytes are looked at");
         let bits = u64::from(byte & 0x7f);
-        // The tenth byte has room for a single bit.
+        // The tenth byte may hold only one bit.
         if shift == 63 && bits > 1 {
             return None;
         }

@@ -1,4 +1,4 @@
-//! The vocabulary of Kafka fields: how each kind of value is read and written.
+//! The encoding and decoding of Kafka's primitive field types.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
@@ -11,7 +11,7 @@ pub(crate) use length::{array_count, put_array_count, put_bytes_length, put_uvar
 use length::{length, min_length, put_length, put_null};
 pub(crate) use tag::{put_tag, put_tag_with};
 
-/// The version a message is spoken in, and whether it uses the compact encoding (KIP-482).
+/// A message's API version, and whether that version uses the flexible encoding (KIP-482).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     /// The API's version.
@@ -23,12 +23,12 @@ pub struct Version {
 /// Why a message cannot be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
-    /// A field carries a value that this version has no place for, and dropping it would change the meaning.
+    /// A field has a non-default value that this version cannot represent or safely drop.
     #[error("{field} cannot be encoded in version {version}")]
     NotInVersion {
         /// The field.
         field: &'static str,
-        /// The version asked for.
+        /// The version being encoded.
         version: i16,
     },
     /// A field is null in a version that needs a value.
@@ -36,23 +36,23 @@ pub enum EncodeError {
     NullInVersion {
         /// The field.
         field: &'static str,
-        /// The version asked for.
+        /// The version being encoded.
         version: i16,
     },
-    /// Text, bytes or a list longer than its length field can say.
+    /// A string, byte array or list exceeds the range of its length field.
     #[error("a length of {0} is more than the wire can carry")]
     TooLong(usize),
-    /// A list that was announced with another length than it has.
+    /// A list's actual length differs from its declared count.
     #[error("{announced} items were announced and {written} written")]
     Miscounted {
         /// The number in the count field.
         announced: usize,
-        /// How many came.
+        /// The number of items written.
         written: usize,
     },
 }
 
-/// A value that knows its wire form in every version.
+/// A type that can be encoded and decoded in every Kafka message version.
 pub trait Wire<'a>: Sized {
     /// Reads one value; borrows text and bytes from the input.
     fn decode(from: &mut Reader<'a>, version: Version) -> Result<Self, DecodeError>;
@@ -60,24 +60,24 @@ pub trait Wire<'a>: Sized {
     /// Appends the value.
     fn encode(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError>;
 
-    /// Appends the value of a tagged field. Only a structure that is null looks different there.
+    /// Appends the value as a tagged field. Differs from `encode` only for null structures.
     fn encode_tagged(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError> {
         self.encode(into, version)
     }
 
-    /// Whether this is an answer that begins with how long its client is held back, in milliseconds (KIP-219).
+    /// Whether this is a response whose first field is `throttle_time_ms` (KIP-219).
     fn begins_with_throttle_time(_version: Version) -> bool {
         false
     }
 
-    /// The fewest bytes that any value takes in this version: what bounds a count.
+    /// Returns the minimum encoded size in this version, used to bound array counts.
     fn min_bytes(version: Version) -> usize;
 
-    /// A value unlike the default, and unlike the ones before it.
+    /// Returns a sample value that differs from the default and from earlier samples.
     #[cfg(any(test, fuzzing))]
     fn sample(sampler: &mut crate::sample::Sampler, version: Version) -> Self;
 
-    /// What kind of value it is.
+    /// Returns the type's schema.
     #[cfg(test)]
     fn shape() -> crate::shape::Shape;
 }
@@ -140,7 +140,7 @@ impl Wire<'_> for bool {
     }
 }
 
-/// A UUID that names no topic, such as a log directory's.
+/// A UUID other than a topic id, such as a log directory id.
 impl Wire<'_> for [u8; 16] {
     #[inline]
     fn decode(from: &mut Reader<'_>, _version: Version) -> Result<Self, DecodeError> {
@@ -185,7 +185,7 @@ impl Wire<'_> for TopicId {
     }
 }
 
-/// A number that this build does not know reads as [`ErrorCode::UnknownServerError`].
+/// Unknown codes decode as [`ErrorCode::UnknownServerError`].
 impl Wire<'_> for ErrorCode {
     #[inline]
     fn decode(from: &mut Reader<'_>, version: Version) -> Result<Self, DecodeError> {
@@ -242,7 +242,8 @@ impl<'a> Wire<'a> for &'a str {
         Option::<&str>::decode(from, version)?.ok_or(DecodeError::UnexpectedNull)
     }
     fn encode(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError> {
-        // The compact form could say more, but no reader of ours or Kafka's would take it.
+        // The compact encoding could represent longer strings, but neither Corelog nor Kafka would
+        // decode them.
         if i16::try_from(self.len()).is_err() {
             return Err(EncodeError::TooLong(self.len()));
         }
@@ -367,7 +368,7 @@ impl<'a, T: Wire<'a>> Wire<'a> for Vec<T> {
     }
 }
 
-/// Whether two values of one type differ; the type of one tells the other's.
+/// Returns `one != other`. Lets macros infer the type of `other` from `one`.
 pub(crate) fn differs<T: PartialEq>(one: &T, other: &T) -> bool {
     one != other
 }

@@ -1,7 +1,7 @@
-//! Decompression bombs: 32 KiB that would become a GiB, and what they are allowed to cost.
+//! Checks the memory cost of decompression bombs, such as 32 KiB that would expand to 1 GiB.
 //!
-//! One test in a process of its own, because it watches the process's memory.
-#![expect(unsafe_code, reason = "an allocator that counts is written with unsafe")]
+//! This is a single test in its own process, because it measures the process's memory.
+#![expect(unsafe_code, reason = "a counting allocator requires unsafe code")]
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -12,26 +12,26 @@ use protocol::Compression;
 use protocol::batch::compress::{DecompressError, decompress, output_limit};
 
 thread_local! {
-    // Each thread counts for itself: the test runner's own thread allocates whenever it likes.
+    // Count per thread, because the test runner's thread allocates at arbitrary times.
     static HELD: Cell<usize> = const { Cell::new(0) };
     static PEAK: Cell<usize> = const { Cell::new(0) };
 }
 
 struct Counting;
 
-// SAFETY: every call is handed to the system's allocator unchanged.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let held = HELD.get().wrapping_add(layout.size());
         HELD.set(held);
         PEAK.set(PEAK.get().max(held));
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         HELD.set(HELD.get().wrapping_sub(layout.size()));
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -71,7 +71,7 @@ fn lz4_bomb() -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Framed snappy blocks of zeros, each claiming truthfully, at snappy's best ratio of about 21.
+/// Framed snappy blocks of zeros with correct declared lengths, at snappy's best ratio of about 21.
 fn snappy_bomb() -> Vec<u8> {
     let block = snap::raw::Encoder::new().compress_vec(&vec![0; 1024 * 1024]).unwrap();
     let mut bomb = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
@@ -82,7 +82,7 @@ fn snappy_bomb() -> Vec<u8> {
     bomb
 }
 
-/// What the process has ever had in memory, in bytes, C libraries included.
+/// Returns the process's peak resident memory in bytes, including C libraries.
 fn resident_peak() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
@@ -97,7 +97,7 @@ fn a_bomb_costs_no_more_than_its_limit() {
         (Compression::Lz4, lz4_bomb()),
         (Compression::Snappy, snappy_bomb()),
     ];
-    // Building the bombs took memory: from here on, only what is new counts.
+    // Reset the peak, so that the memory used to build the bombs is not counted.
     std::fs::write("/proc/self/clear_refs", "5").unwrap();
     let resident_before = resident_peak();
     for (codec, bomb) in bombs {
@@ -111,7 +111,7 @@ fn a_bomb_costs_no_more_than_its_limit() {
         assert_eq!(error, DecompressError::TooLarge { limit_bytes }, "{codec:?}");
         let peak = PEAK.get() - before;
         assert_eq!(HELD.get(), before, "{codec:?} keeps nothing");
-        // The output twice, while it moves to a larger place, and the codec's own buffers.
+        // Allow two copies of the output during reallocation, plus the codec's buffers.
         let allowed = 2 * limit_bytes + 9 * 1024 * 1024;
         println!("{codec:?}: {} B, limit {limit_bytes} B, peak {peak} B", bomb.len());
         assert!(peak <= allowed, "{codec:?}: {peak} bytes for a limit of {limit_bytes}");

@@ -1,5 +1,6 @@
-//! Measures what the real world costs: echo, chunks, mesh, disk, and crash images of the simulated
-//! one. `cargo run --release -p runtime --example measure [DIRECTORY [uring|epoll]]`.
+//! Benchmarks the runtime: TCP echo, chunk allocation, cross-shard messages, disk I/O and simulated
+//! crash images. Run with `cargo run --release -p runtime --example measure [DIRECTORY
+//! [uring|epoll]]`.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a tool that prints")]
 
 use std::io::{Read, Write};
@@ -31,20 +32,20 @@ fn main() {
     virtual_time();
 }
 
-/// Prints p50, p99 and the worst.
+/// Prints the p50, p99 and maximum of `times`.
 fn report(what: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize];
     println!("{what}: p50 {:?} p99 {:?} max {:?}", at(0.5), at(0.99), at(1.0));
 }
 
-/// CPU time of this thread: what counts where others compete for the machine.
+/// CPU time of this thread. Unlike wall time, it is not affected by other load on the machine.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
 }
 
-/// The same of all threads that run.
+/// Total CPU time of all running threads of this process.
 fn process_cpu_time() -> Duration {
     let times = std::fs::read_dir("/proc/self/task").unwrap().filter_map(|thread| {
         let text = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
@@ -99,7 +100,7 @@ fn idle(config: &ShardsConfig) {
         for _ in 0..100_000 {
             world.turn().await;
         }
-        each("a turn of a lone task", 100_000, begun);
+        each("a yield of a single task", 100_000, begun);
     })
     .unwrap();
 }
@@ -109,7 +110,7 @@ async fn serve(world: World, send_addr: mpsc::Sender<SocketAddr>) {
     let listener = world.listen(any, ListenOptions::default()).await.unwrap();
     send_addr.send(listener.local_addr()).unwrap();
     let gate = Gate::new();
-    // The clients' connections, and one more that ends it.
+    // Serve client connections until one sends "end".
     loop {
         let (mut receiver, mut sender) = listener.accept().await.unwrap().split();
         let mut buffer = vec![0; 4096];
@@ -326,5 +327,5 @@ fn virtual_time() {
         world.sleep(Duration::from_secs(3600)).await;
     })
     .unwrap();
-    println!("an hour of five napping tasks, simulated: {:?}", begun.elapsed());
+    println!("an hour of five sleeping tasks, simulated: {:?}", begun.elapsed());
 }

@@ -1,21 +1,22 @@
-//! Aligned memory that is filled once from its front and shared while it is: what journals write,
-//! caches keep and sockets send.
+//! Aligned, append-only buffers that can be shared while they are being filled. Journal writes, the
+//! cache and socket sends all use them.
 //!
 //! ```text
 //! 0            len            capacity
-//! ├─ published ─┼─ old bytes or ─┤
-//!   slices and     zeros: the
-//!   the kernel     appender's alone
-//!   read here
+//! ├─ published ─┼─ stale bytes ──┤
+//!   slices and     or zeros: only
+//!   the kernel     the appender
+//!   read here      accesses them
 //! ```
-//! Soundness rests on five facts:
-//! 1. Bytes below `len` never change while anything else can see them: appending writes at `len`
-//!    and above only, and [`Chunk::unique`], the one way to change published bytes, wants the only
+//! Soundness rests on five invariants:
+//! 1. Bytes below `len` never change while another reference exists. Appends write only at `len`
+//!    and above, and [`Chunk::unique`], the only way to modify published bytes, requires the sole
 //!    reference (a write in flight holds one).
-//! 2. Slices and writes to disk cover published bytes only, and hold the memory.
-//! 3. All memory is initialized from the start, with zeros or by whoever had it before; `len <= capacity`.
-//! 4. Nothing here is `Send`; an append that calls back into the same chunk is refused.
-//! 5. Memory that others share ([`Chunk::shared`]) is full from the start, and never written to.
+//! 2. Slices and disk writes cover only published bytes, and keep the memory alive.
+//! 3. All memory is initialized, with zeros or by its previous user, and `len <= capacity`.
+//! 4. No type here is `Send`, and a re-entrant append to the same chunk panics.
+//! 5. A chunk over shared memory ([`Chunk::shared`]) is full from the start and is never written
+//!    to.
 #![expect(unsafe_code, reason = "shared append-only memory cannot be expressed with borrows")]
 
 mod arena;
@@ -43,11 +44,12 @@ use bytes::Bytes;
 
 use crate::real;
 
-/// Every chunk starts at a multiple of this, and so must what goes to disk. Direct I/O may allow
-/// less on some devices; we never rely on it.
+/// Alignment, in bytes, of every chunk and of every disk write. Some devices allow direct I/O with
+/// a smaller alignment; we never rely on that.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// A lazy chunk asks for pages in multiples of this: enough to hide the system call, and whole pages on every machine.
+/// A lazy chunk pre-faults its pages in steps of this size: large enough to amortize the system
+/// call, and a multiple of the page size on every platform.
 const PAGING_STEP_BYTES: usize = 64 << 10;
 
 /// `bytes` rounded up to whole blocks.
@@ -55,31 +57,32 @@ pub const fn round_up_to_block(bytes: usize) -> usize {
     bytes.next_multiple_of(BLOCK_BYTES)
 }
 
-/// A fixed piece of aligned memory, filled from its front. Clones share it.
+/// A fixed-size, aligned, append-only buffer. Clones share the same memory.
 #[derive(Clone)]
 pub struct Chunk(Rc<Buffer>);
 
 struct Buffer {
     base: NonNull<u8>,
     capacity: usize,
-    /// Published bytes.
+    /// Number of published bytes.
     len: Cell<usize>,
-    /// Up to where nobody has to ask for pages. Only a matter of speed: a page that is missing comes when it is touched.
+    /// Bytes below this offset need no pre-faulting. This only affects performance: a missing page
+    /// is faulted in on first access.
     paged: Cell<usize>,
-    /// An append runs its caller's code.
+    /// Set while `push_with` runs the caller's closure, to detect re-entrant appends.
     appending: Cell<bool>,
     owner: Owner,
 }
 
-/// Whose memory it is.
+/// The owner of a buffer's memory.
 enum Owner {
-    /// The pool's, which gets it back; taken in drop only.
+    /// Memory that returns to the pool. The `Option` is only taken in `drop`.
     Pool(Option<Memory>, Rc<Pool>),
-    /// Everybody's who has a share of these bytes.
+    /// Memory shared with other holders of these `Bytes`.
     Shared(Bytes),
 }
 
-/// The chunk has no room for that many more bytes.
+/// Error returned when an append exceeds the chunk's remaining capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkFull;
 
@@ -98,7 +101,7 @@ impl Chunk {
         chunk
     }
 
-    /// The same, but fresh memory gets its pages as it is filled.
+    /// Like `new`, but newly allocated memory is pre-faulted gradually as it is filled.
     pub(crate) fn lazy(pool: &Rc<Pool>, capacity: usize) -> Self {
         let (memory, wants_pages) = pool.take(capacity);
         Self(Rc::new(Buffer {
@@ -111,14 +114,15 @@ impl Chunk {
         }))
     }
 
-    /// A full chunk of bytes that lie in memory of their own, if they are whole blocks there.
+    /// Wraps `bytes` in a full chunk without copying. Returns `None` unless `bytes` is non-empty,
+    /// block-aligned and a whole number of blocks long.
     pub fn shared(bytes: Bytes) -> Option<Self> {
         let whole = bytes.len().is_multiple_of(BLOCK_BYTES) && !bytes.is_empty();
         if !whole || !bytes.as_ptr().addr().is_multiple_of(BLOCK_BYTES) {
             return None;
         }
         Some(Self(Rc::new(Buffer {
-            // Never written to (fact 5).
+            // Never written to (invariant 5).
             base: NonNull::new(bytes.as_ptr().cast_mut())?,
             capacity: bytes.len(),
             len: Cell::new(bytes.len()),
@@ -128,12 +132,15 @@ impl Chunk {
         })))
     }
 
-    /// Appends `bytes`; returns where they begin.
+    /// Appends `bytes` and returns their offset in the chunk.
+    ///
+    /// # Errors
+    /// Fails, appending nothing, if `bytes` exceeds the remaining capacity.
     pub fn push(&self, bytes: &[u8]) -> Result<usize, ChunkFull> {
         let start = self.claim(bytes.len())?;
-        // SAFETY: `claim` checked that [start, start + len) lies inside the allocation. `bytes`
-        // cannot overlap it: whoever holds a borrow of this chunk's memory sees bytes below `len`
-        // only (fact 1), and `start` is `len`.
+        // SAFETY: `claim` checked that [start, start + len) is inside the allocation. `bytes`
+        // cannot overlap that range: borrows of this chunk cover only bytes below `len` (invariant
+        // 1), and `start == len`.
         unsafe {
             let to = self.0.base.as_ptr().add(start);
             std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len());
@@ -142,18 +149,22 @@ impl Chunk {
         Ok(start)
     }
 
-    /// Appends `count` bytes that `fill` writes in place; returns where they begin. What `fill`
-    /// finds there is arbitrary (old contents or zeros). If it panics nothing is appended.
+    /// Appends `count` bytes that `fill` writes in place, and returns their offset in the chunk.
+    /// The slice passed to `fill` holds stale bytes or zeros. If `fill` panics, nothing is
+    /// appended.
+    ///
+    /// # Errors
+    /// Fails if `count` exceeds the remaining capacity.
     pub fn push_with(
         &self,
         count: usize,
         fill: impl FnOnce(&mut [u8]),
     ) -> Result<usize, ChunkFull> {
         let start = self.claim(count)?;
-        assert!(!self.0.appending.replace(true), "a chunk is not appended to while it is");
-        // SAFETY: inside the allocation (`claim`), initialized (fact 3), and nobody else sees it:
-        // slices end at `len`, which is `start`, and `appending` keeps `fill` from appending to this
-        // chunk through a clone.
+        assert!(!self.0.appending.replace(true), "re-entrant append to a chunk");
+        // SAFETY: the range is inside the allocation (`claim`), initialized (invariant 3) and not
+        // aliased: slices end at `len == start`, and `appending` prevents `fill` from appending to
+        // this chunk through a clone.
         let target =
             unsafe { std::slice::from_raw_parts_mut(self.0.base.as_ptr().add(start), count) };
         let guard = Appending(&self.0.appending);
@@ -163,7 +174,7 @@ impl Chunk {
         Ok(start)
     }
 
-    /// Appends zeros up to the next block boundary; returns how many.
+    /// Appends zeros up to the next block boundary and returns the number of bytes added.
     pub fn pad_to_block(&self) -> usize {
         let count = round_up_to_block(self.len()) - self.len();
         let padded = self.push_with(count, |bytes| bytes.fill(0));
@@ -171,16 +182,17 @@ impl Chunk {
         count
     }
 
-    /// The published bytes, to change them, if this is the only reference: no clone, no slice, no
-    /// write in flight, and no memory that others share.
+    /// Returns the published bytes for modification. Returns `None` if a clone, a slice or a write
+    /// in flight refers to the chunk, or if it wraps shared memory.
     pub fn unique(&mut self) -> Option<&mut [u8]> {
         let buffer = Rc::get_mut(&mut self.0).filter(|it| matches!(it.owner, Owner::Pool(..)))?;
-        // SAFETY: published bytes are initialized and inside the allocation (fact 3); `&mut self`
-        // on the only reference excludes every other access.
+        // SAFETY: published bytes are initialized and inside the allocation (invariant 3), and
+        // `&mut self` on the sole reference excludes all other access.
         Some(unsafe { std::slice::from_raw_parts_mut(buffer.base.as_ptr(), buffer.len.get()) })
     }
 
-    /// Forgets the contents so that the memory can be filled anew, if this is the only reference.
+    /// Empties the chunk for reuse if this is the only reference to it. Returns whether it was
+    /// emptied.
     pub fn clear(&mut self) -> bool {
         let unique = self.unique().is_some();
         if unique {
@@ -189,19 +201,19 @@ impl Chunk {
         unique
     }
 
-    /// A share of published bytes.
+    /// Returns a reference-counted slice of the published bytes.
     ///
     /// # Panics
-    /// If the range goes past [`Chunk::len`]: that is our own mistake, never input.
+    /// If the range extends past [`Chunk::len`]. Callers must not pass unvalidated input.
     pub fn slice(&self, range: Range<usize>) -> ChunkSlice {
-        assert!(range.start <= range.end && range.end <= self.len(), "only published bytes");
+        assert!(range.start <= range.end && range.end <= self.len(), "range exceeds the published bytes");
         ChunkSlice { chunk: self.clone(), start: range.start, end: range.end }
     }
 
     /// The published bytes.
     pub fn as_bytes(&self) -> &[u8] {
-        // SAFETY: published bytes are initialized, inside the allocation, and do not change while
-        // this borrow lives: `unique` and `clear` want `&mut` of the only reference.
+        // SAFETY: published bytes are initialized, inside the allocation, and immutable during this
+        // borrow (invariant 1): `unique` and `clear` require `&mut` on the sole reference.
         unsafe { std::slice::from_raw_parts(self.0.base.as_ptr(), self.len()) }
     }
 
@@ -213,7 +225,7 @@ impl Chunk {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Bytes it can hold: at least what was asked for, a multiple of [`BLOCK_BYTES`].
+    /// Capacity in bytes: at least the requested size, and a multiple of [`BLOCK_BYTES`].
     pub fn capacity(&self) -> usize {
         self.0.capacity
     }
@@ -225,29 +237,29 @@ impl Chunk {
     pub fn is_shared(&self) -> bool {
         Rc::strong_count(&self.0) > 1
     }
-    /// Whether both are the same memory.
+    /// Whether both chunks refer to the same memory.
     pub fn same_as(&self, other: &Self) -> bool {
         Rc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Where the memory begins, for the kernel: it reads published bytes, or writes above them while
-    /// nobody else has the chunk.
+    /// Base pointer for kernel I/O. The kernel may read published bytes, or write above them while
+    /// the chunk is not shared.
     pub(crate) fn base(&self) -> *mut u8 {
         self.0.base.as_ptr()
     }
 
-    /// Publishes bytes up to `len`, which were read from a file.
+    /// Publishes bytes up to `len` after a file read.
     ///
     /// # Safety
-    /// The kernel has written all that were not published before, and is done with the memory.
+    /// The kernel must have written all newly published bytes and must no longer access the memory.
     pub(crate) unsafe fn publish_read(&self, len: usize) {
         debug_assert!(self.len() <= len && len <= self.capacity());
         self.publish(len);
     }
 
-    /// Where the next `count` bytes go.
+    /// Checks that `count` more bytes fit, pre-faults them, and returns their offset.
     fn claim(&self, count: usize) -> Result<usize, ChunkFull> {
-        assert!(!self.0.appending.get(), "a chunk is not appended to while it is");
+        assert!(!self.0.appending.get(), "re-entrant append to a chunk");
         if count > self.room() {
             return Err(ChunkFull);
         }
@@ -255,7 +267,7 @@ impl Chunk {
         Ok(self.len())
     }
 
-    /// Has the memory before `end`, which is within the capacity, backed by pages.
+    /// Pre-faults the memory below `end`, which must be within the capacity.
     fn page_up_to(&self, end: usize) {
         let paged = self.0.paged.get();
         if end > paged {
@@ -295,7 +307,7 @@ impl Drop for Buffer {
     }
 }
 
-/// A share of a chunk's published bytes. Cheap to clone; keeps the whole chunk's memory.
+/// A range of a chunk's published bytes. Cheap to clone; keeps the whole chunk alive.
 #[derive(Clone)]
 pub struct ChunkSlice {
     chunk: Chunk,
@@ -304,24 +316,25 @@ pub struct ChunkSlice {
 }
 
 impl ChunkSlice {
-    /// A share of a part, counted from this slice's start.
+    /// Returns a sub-slice. `range` is relative to the start of this slice.
     ///
     /// # Panics
-    /// If the range goes past the end: that is our own mistake, never input.
+    /// If the range extends past the end. Callers must not pass unvalidated input.
     pub fn slice(&self, range: Range<usize>) -> Self {
-        assert!(range.start <= range.end && range.end <= self.len(), "inside the slice");
+        assert!(range.start <= range.end && range.end <= self.len(), "range exceeds the slice");
         let (start, end) = (self.start + range.start, self.start + range.end);
         Self { chunk: self.chunk.clone(), start, end }
     }
-    /// The chunk it is a share of.
+    /// The underlying chunk.
     pub fn chunk(&self) -> &Chunk {
         &self.chunk
     }
-    /// Which bytes of the chunk it covers.
+    /// The byte range that this slice covers in the chunk.
     pub fn range(&self) -> Range<usize> {
         self.start..self.end
     }
-    /// The same bytes for any shard: a share of memory that others share already, else a copy.
+    /// Converts to `Bytes`, which can be sent to another shard. Copies unless the chunk wraps
+    /// shared memory.
     pub fn to_bytes(&self) -> Bytes {
         match &self.chunk.0.owner {
             Owner::Shared(bytes) => bytes.slice(self.range()),

@@ -1,4 +1,4 @@
-//! Files, past the page cache, in the real world or a simulated one.
+//! File access with direct I/O, on a real or a simulated disk.
 
 use std::io;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock};
 use crate::sim::apart::apart;
 use crate::{real, sim};
 
-/// A shard's way to files. Cheap to clone.
+/// A shard's handle to the file system. Cheap to clone.
 #[derive(Clone)]
 pub struct Disk(DiskKind);
 
@@ -19,9 +19,9 @@ enum DiskKind {
     Sim(sim::World),
 }
 
-/// One open file: direct I/O in whole blocks for writes, any range for reads.
+/// An open file using direct I/O. Writes must be whole blocks; reads may cover any range.
 ///
-/// Close it with [`File::close`]; dropping it closes it later and hides the outcome.
+/// Prefer [`File::close`]. Dropping the file closes it in the background and ignores errors.
 pub struct File(FileKind);
 
 enum FileKind {
@@ -32,9 +32,10 @@ enum FileKind {
 /// How to open a file. All false opens an existing file for reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpenOptions {
-    /// Create it if it does not exist (its name is durable after [`Disk::sync_dir`]).
+    /// Create the file if it does not exist. Its directory entry is durable after
+    /// [`Disk::sync_dir`].
     pub create: bool,
-    /// Allow writing too.
+    /// Open for writing as well as reading.
     pub write: bool,
     /// A write returns once it is on disk (O_DSYNC).
     pub synchronous: bool,
@@ -43,20 +44,20 @@ pub struct OpenOptions {
 /// What kind of file system holds a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileSystem {
-    /// Memory: nothing survives a power cut.
+    /// An in-memory file system: nothing survives a power loss.
     Tmpfs,
-    /// A container's layered file system: syncs and direct I/O are not to be trusted.
+    /// A container's overlay file system, where fsync and direct I/O are unreliable.
     Overlay,
     /// Anything else, with the kernel's magic number for it.
     Other(u64),
 }
 
-/// Holds a directory against other processes until dropped.
+/// An exclusive inter-process lock on a directory, released on drop.
 pub struct DirectoryLock {
     _held: LockKind,
 }
 
-/// Closing the file, or dropping the simulated lock, ends it.
+/// The lock is released by closing the file or dropping the simulated lock.
 enum LockKind {
     Real { _file: std::fs::File },
     Sim { _lock: sim::disk::Lock },
@@ -83,8 +84,8 @@ impl Disk {
         }
     }
 
-    /// Creates a directory and its missing parents. Names are durable after [`Disk::sync_dir`] of
-    /// each parent.
+    /// Creates a directory and its missing parents. The entries are durable after
+    /// [`Disk::sync_dir`] on each parent.
     pub async fn create_dir_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
         match &self.0 {
             DiskKind::Real(disk) => disk.create_dir_all(path.as_ref()).await,
@@ -92,7 +93,7 @@ impl Disk {
         }
     }
 
-    /// Makes the names in a directory durable: creations, renames and removals.
+    /// Fsyncs a directory, making creations, renames and removals in it durable.
     pub async fn sync_dir(&self, path: impl AsRef<Path>) -> io::Result<()> {
         match &self.0 {
             DiskKind::Real(disk) => disk.sync_dir(path.as_ref()).await,
@@ -100,7 +101,7 @@ impl Disk {
         }
     }
 
-    /// Creates directories and their parents, those that do not exist.
+    /// Creates all missing directories in `paths`, including their parents.
     pub async fn create_dirs_all(&self, paths: Vec<PathBuf>) -> io::Result<()> {
         match &self.0 {
             DiskKind::Real(disk) => disk.create_dirs_all(paths).await,
@@ -113,8 +114,8 @@ impl Disk {
         }
     }
 
-    /// Makes files and the names in directories durable, side by side: a device that is asked to
-    /// flush many times at once does it once or twice. What [`File::sync`] says of errors holds.
+    /// Syncs files and directories concurrently, so that the device can merge the flushes into one
+    /// or two. Errors have the same meaning as for [`File::sync`].
     pub async fn sync_all(&self, files: &[Rc<File>], dirs: Vec<PathBuf>) -> io::Result<()> {
         match (&self.0, files) {
             (_, [file]) if dirs.is_empty() => file.sync().await,
@@ -193,8 +194,10 @@ impl Disk {
         }
     }
 
-    /// The whole of a small file, through the page cache; `InvalidData` if it is longer than
-    /// `bytes_max`.
+    /// Reads a whole small file through the page cache.
+    ///
+    /// # Errors
+    /// `InvalidData` if the file is longer than `bytes_max`, or any I/O error.
     pub async fn read_to_end(
         &self,
         path: impl AsRef<Path>,
@@ -206,9 +209,8 @@ impl Disk {
         }
     }
 
-    /// Replaces a small file's contents, durable when it returns: the old contents or the new ones
-    /// survive a crash, never a mixture. Writes `path` with `.tmp` appended, syncs, renames, syncs
-    /// the directory.
+    /// Atomically and durably replaces the contents of a small file: a crash leaves either the old
+    /// or the new contents. Writes `<path>.tmp`, syncs it, renames it and syncs the directory.
     pub async fn replace(&self, path: impl AsRef<Path>, bytes: Vec<u8>) -> io::Result<()> {
         let path = path.as_ref();
         let mut temporary = path.as_os_str().to_owned();
@@ -220,8 +222,10 @@ impl Disk {
         }
     }
 
-    /// Takes the lock file `path` (created if missing) against every other process;
-    /// `WouldBlock` if another holds it.
+    /// Takes an exclusive lock on the file `path`, creating it if needed.
+    ///
+    /// # Errors
+    /// `WouldBlock` if another process holds the lock, or any I/O error.
     pub async fn lock(&self, path: impl AsRef<Path>) -> io::Result<DirectoryLock> {
         match &self.0 {
             DiskKind::Real(disk) => {
@@ -245,32 +249,37 @@ impl File {
         }
     }
 
-    /// Appends `count` bytes from `position` to a chunk, fewer only at the end of the file: a long read can be made in pieces
-    /// without a copy. `InvalidInput` unless both numbers and the chunk's length are multiples of [`BLOCK_BYTES`], the chunk has
-    /// room, and nobody shares it.
+    /// Reads `count` bytes at `position` and appends them to `chunk`; fewer only at the end of the
+    /// file. This lets a long read be split into several without copying.
+    ///
+    /// # Errors
+    /// `InvalidInput` unless `position`, `count` and the chunk's length are multiples of
+    /// [`BLOCK_BYTES`] and the chunk is unshared and has enough capacity. Otherwise any I/O error.
     pub async fn read_on(&self, chunk: Chunk, position: u64, count: usize) -> io::Result<Chunk> {
         let numbers = [position, count as u64, chunk.len() as u64];
         let is_aligned = numbers.iter().all(|it| it.is_multiple_of(BLOCK_BYTES as u64));
         if !is_aligned || count > chunk.room() || chunk.is_shared() {
-            let message = "whole blocks are read, into room that nobody shares";
+            let message = "read must be block-aligned and fit into an unshared chunk";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         match &self.0 {
             FileKind::Real(file) => file.read_on(chunk, position, count).await,
             FileKind::Sim(file) => {
                 let block = apart(file.read_at(position, count)).await?;
-                chunk.push(&block).expect("its room was looked at");
+                chunk.push(&block).expect("capacity was checked above");
                 Ok(chunk)
             }
         }
     }
 
-    /// Writes published bytes of a chunk to `position`. Both ends of `range` and `position` are
-    /// multiples of [`BLOCK_BYTES`]. A short write is `StorageFull`, never `Ok`; how much of it is
-    /// on disk after an error, or if the future is dropped, is unknown.
+    /// Writes `range` of the chunk's published bytes at `position`, without copying. The chunk's
+    /// memory stays alive until the write completes, even if the future is dropped. Many writes to
+    /// one file may be in flight.
     ///
-    /// The bytes go to disk from the chunk's own memory, which is kept until they are there, even if
-    /// the future is dropped. Many writes to one file may be in flight.
+    /// # Errors
+    /// `InvalidInput` unless both ends of `range` and `position` are multiples of [`BLOCK_BYTES`];
+    /// `StorageFull` on a short write; or any I/O error. After an error, or if the future is
+    /// dropped, an unknown part of the bytes is on disk.
     pub async fn write_chunk(
         &self,
         chunk: &Chunk,
@@ -287,9 +296,9 @@ impl File {
         }
     }
 
-    /// Writes published bytes of several chunks, one behind the other from `position` on, and returns
-    /// once they survive a power cut; what else was written to the file is as durable as before. What
-    /// [`File::write_chunk`] says of blocks and errors holds, and what [`File::sync`] says of errors.
+    /// Writes published bytes of several chunks contiguously at `position`, and returns once they
+    /// are durable. Other writes to the file are not made durable. The alignment rules and errors
+    /// of [`File::write_chunk`] apply, as do the errors of [`File::sync`].
     pub async fn write_durable(
         &self,
         parts: Vec<(Chunk, Range<usize>)>,
@@ -309,8 +318,11 @@ impl File {
         }
     }
 
-    /// Returns once everything written before the call survives a power cut (fdatasync). After an
-    /// error the file is not to be trusted: a second sync may succeed without the bytes.
+    /// Makes all writes completed before the call durable (fdatasync).
+    ///
+    /// # Errors
+    /// If the sync fails, data may be lost. Do not retry: a second sync can succeed without having
+    /// written it.
     pub async fn sync(&self) -> io::Result<()> {
         match &self.0 {
             FileKind::Real(file) => file.sync().await,
@@ -318,8 +330,10 @@ impl File {
         }
     }
 
-    /// Reserves space for the first `count` bytes; the file is at least that long afterwards.
-    /// `StorageFull` if there is not enough.
+    /// Preallocates the first `count` bytes, extending the file if it is shorter.
+    ///
+    /// # Errors
+    /// `StorageFull` if there is not enough free space, or any I/O error.
     pub async fn allocate(&self, count: u64) -> io::Result<()> {
         match &self.0 {
             FileKind::Real(file) => file.allocate(count).await,
@@ -366,7 +380,7 @@ impl File {
     }
 }
 
-/// Refuses a write that is not of whole published blocks.
+/// Checks that a write is block-aligned and covers only published bytes.
 fn check(chunk: &Chunk, range: &Range<usize>, position: u64) -> io::Result<()> {
     let aligned = range.start.is_multiple_of(BLOCK_BYTES)
         && range.end.is_multiple_of(BLOCK_BYTES)
@@ -375,7 +389,7 @@ fn check(chunk: &Chunk, range: &Range<usize>, position: u64) -> io::Result<()> {
         return Ok(());
     }
     let message = format!(
-        "write of {range:?} of a chunk of {} bytes to {position}: whole published blocks only",
+        "write of {range:?} of a chunk of {} bytes to {position}: must be block-aligned and within the published bytes",
         chunk.len()
     );
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))

@@ -1,4 +1,5 @@
-//! Loop lag: how long events wait for their shard, the alarm for starvation and hangs.
+//! Event loop lag: how long events wait before their shard handles them. Used to detect starvation
+//! and hangs.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 const STEPS: usize = 8;
 const BUCKETS: usize = 64 * STEPS / 2;
 
-/// Counts durations in buckets that grow by an eighth of a power of two.
+/// A log-linear histogram of durations, with eight buckets per power of two.
 pub(crate) struct LagHistogram {
     counts: Box<[Cell<u32>; BUCKETS]>,
     max: Cell<u64>,
@@ -19,19 +20,19 @@ impl Default for LagHistogram {
     }
 }
 
-/// How long events had to wait for the shard, since it started: the longest wait of every few
-/// milliseconds in which it did anything.
+/// Distribution of a shard's event loop lag since it started. Each sample is the longest wait
+/// within a window of a few milliseconds in which the shard was active.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoopLag {
-    /// Times measured.
+    /// Number of samples.
     pub count: u64,
-    /// The median, rounded up by at most an eighth, as are the quantiles below.
+    /// The median. This and the other quantiles are rounded up by at most 12.5 %.
     pub p50: Duration,
-    /// 99 of 100 were at most this long.
+    /// The 99th percentile.
     pub p99: Duration,
-    /// 999 of 1,000 were at most this long.
+    /// The 99.9th percentile.
     pub p999: Duration,
-    /// The longest, exact.
+    /// The exact maximum.
     pub max: Duration,
 }
 

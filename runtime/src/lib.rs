@@ -1,8 +1,9 @@
-//! The machine: disks, sockets, clocks, shards and the mesh between them, real or simulated.
+//! The async runtime: disks, sockets, clocks, shards and cross-shard channels, either real or
+//! simulated.
 //!
-//! The only crate that enters io_uring. Everything above it is written against [`World`] and runs
-//! unchanged on the real machine and in a simulation that a seed decides. `docs/runtime.md` explains
-//! the engine.
+//! This is the only crate that uses io_uring. All other crates are written against [`World`], and
+//! run unchanged on a real machine and in a deterministic, seeded simulation. See `docs/runtime.md`
+//! for the design.
 
 mod chunk;
 mod disk;

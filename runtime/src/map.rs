@@ -1,11 +1,14 @@
-//! Hash maps whose order is the same in every run, so that a seed can replay the day.
+//! Hash maps with deterministic iteration order, so that a simulation can be replayed from its
+//! seed.
 
 use foldhash::fast::FixedState;
 
-/// A hash map with a fixed seed. Not for keys that strangers choose in bulk: use `BTreeMap` there.
-#[expect(clippy::disallowed_types, reason = "the fixed state is what makes the order repeat")]
+/// A hash map with a fixed seed. Not resistant to HashDoS: use `BTreeMap` for keys chosen by
+/// untrusted clients.
+#[expect(clippy::disallowed_types, reason = "the fixed seed makes the order deterministic")]
 pub type Map<K, V> = std::collections::HashMap<K, V, FixedState>;
 
-/// A hash set with a fixed seed. Not for keys that strangers choose in bulk: use `BTreeSet` there.
-#[expect(clippy::disallowed_types, reason = "the fixed state is what makes the order repeat")]
+/// A hash set with a fixed seed. Not resistant to HashDoS: use `BTreeSet` for keys chosen by
+/// untrusted clients.
+#[expect(clippy::disallowed_types, reason = "the fixed seed makes the order deterministic")]
 pub type Set<K> = std::collections::HashSet<K, FixedState>;

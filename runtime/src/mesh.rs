@@ -1,9 +1,8 @@
-//! Messages between the shards of one process.
+//! Message channels between the shards of one process.
 //!
-//! One bounded single-producer single-consumer ring per pair of shards. Sending never waits: what
-//! does not fit goes to a local overflow that a task of its own drains, so two shards full of
-//! messages for each other cannot wait for one another. Everything that has arrived is taken at
-//! once.
+//! Each pair of shards has a bounded single-producer single-consumer ring. Sending never waits:
+//! messages that do not fit go to a local overflow queue that a separate task drains, so two shards
+//! cannot deadlock on each other's full rings. The receiver takes all pending messages at once.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,17 +13,18 @@ use crate::sync::Notify;
 use crate::world::Kind;
 use crate::{ShardId, World, real, sim};
 
-/// Messages a ring between two shards holds.
+/// Capacity, in messages, of the ring between two shards.
 pub(crate) const RING_COUNT: usize = 1024;
 
-/// Makes the mesh of `shards` shards; give a clone to each and let it [`MeshBuilder::join`].
+/// Builds the channels between shards. Give each shard a clone and call [`MeshBuilder::join`]
+/// there.
 pub struct MeshBuilder<M: Send> {
     real: real::mesh::Builder<M>,
     sim: sim::mesh::Builder<M>,
     overflow_max: usize,
 }
 
-/// One shard's place in the mesh. Cheap to clone.
+/// One shard's endpoint for sending and receiving cross-shard messages. Cheap to clone.
 pub struct Mesh<M: Send>(Rc<MeshKind<M>>);
 
 enum MeshKind<M: Send> {
@@ -32,7 +32,8 @@ enum MeshKind<M: Send> {
     Sim(sim::mesh::Mesh<M>),
 }
 
-/// Too many messages wait for that shard; the message comes back. Answer with a retriable error.
+/// The queue to the target shard is full. Contains the unsent message; callers should respond with
+/// a retriable error.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MeshFull<M>(pub M);
 
@@ -43,7 +44,7 @@ impl<M> fmt::Debug for MeshFull<M> {
 }
 impl<M> fmt::Display for MeshFull<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("too many messages wait for that shard")
+        f.write_str("the message queue to the target shard is full")
     }
 }
 impl<M> std::error::Error for MeshFull<M> {}
@@ -62,14 +63,14 @@ impl<M: Send> Clone for Mesh<M> {
 }
 
 impl<M: Send + 'static> MeshBuilder<M> {
-    /// A mesh of `shards` shards in which at most `overflow_max` messages wait per receiver beyond
-    /// the 1,024 of its ring.
+    /// Creates a mesh of `shards` shards. Beyond the 1,024 messages in its ring, at most
+    /// `overflow_max` messages are queued per receiver.
     pub fn new(shards: usize, overflow_max: usize) -> Self {
         let (real, sim) = (real::mesh::Builder::new(shards), sim::mesh::Builder::new(shards));
         Self { real, sim, overflow_max }
     }
 
-    /// Takes this shard's place; returns when every shard has come to take its own, in any order.
+    /// Creates this shard's endpoint. Returns once all shards have called `join`, in any order.
     pub async fn join(&self, world: &World) -> Mesh<M> {
         Mesh(Rc::new(match &world.0 {
             Kind::Real(world) => MeshKind::Real(self.real.join(world, self.overflow_max).await),
@@ -79,7 +80,11 @@ impl<M: Send + 'static> MeshBuilder<M> {
 }
 
 impl<M: Send + 'static> Mesh<M> {
-    /// Sends without waiting; messages to one shard arrive in order. To oneself works too.
+    /// Sends a message without waiting. Messages to the same shard arrive in order. A shard may
+    /// send to itself.
+    ///
+    /// # Errors
+    /// Returns the message if the overflow queue for `to` is full.
     pub fn send(&self, to: ShardId, message: M) -> Result<(), MeshFull<M>> {
         match &*self.0 {
             MeshKind::Real(mesh) => mesh.send(to, message),
@@ -87,16 +92,17 @@ impl<M: Send + 'static> Mesh<M> {
         }
     }
 
-    /// Waits until nothing this shard sent waits here any more: before a shard ends.
+    /// Waits until this shard's overflow queues are empty. Call it before the shard exits.
     pub async fn flushed(&self) {
         match &*self.0 {
             MeshKind::Real(mesh) => mesh.flushed().await,
-            // A simulated message is under way as soon as it is sent.
+            // The simulation has no overflow queue to drain.
             MeshKind::Sim(_) => {}
         }
     }
 
-    /// Appends everything that has arrived, with its sender, waiting for at least one message.
+    /// Waits for at least one message, then appends all pending messages and their senders to
+    /// `into`.
     pub async fn recv(&self, into: &mut Vec<(ShardId, M)>) {
         match &*self.0 {
             MeshKind::Real(mesh) => mesh.recv(into).await,

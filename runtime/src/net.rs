@@ -1,4 +1,4 @@
-//! Connections, in the real world or a simulated one.
+//! TCP connections, real or simulated.
 
 use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr};
@@ -9,15 +9,16 @@ use bytes::BytesMut;
 use crate::sim::apart::apart;
 use crate::{real, sim};
 
-/// How to listen.
+/// Options for a listening socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenOptions {
-    /// Several shards of this process listen on the same port (SO_REUSEPORT). Claim the port first
-    /// with [`PortClaim`]: the kernel would let a second broker share it in silence.
+    /// Let several shards of this process listen on the same port (SO_REUSEPORT). Claim the port
+    /// with [`PortClaim`] first, or the kernel would silently let a second broker share it.
     pub shared: bool,
-    /// Connections that wait to be accepted.
+    /// Maximum number of connections waiting to be accepted.
     pub backlog: u32,
-    /// Probe a silent peer after this time, in whole seconds; `None` leaves it to the protocol.
+    /// Idle time before TCP keepalive probes start, in whole seconds. `None` leaves liveness checks
+    /// to the application protocol.
     pub keepalive: Option<Duration>,
 }
 
@@ -43,7 +44,8 @@ enum StreamKind {
     Sim(sim::net::Stream),
 }
 
-/// Ends a connection from outside the tasks that use it. Does not keep it open.
+/// A handle that shuts down a connection from outside the tasks that use it. Does not keep the
+/// connection open.
 pub struct Closer(CloserKind);
 
 enum CloserKind {
@@ -52,7 +54,7 @@ enum CloserKind {
 }
 
 impl Closer {
-    /// Ends one or both directions at once; the tasks that read or write notice by themselves.
+    /// Shuts down one or both directions immediately. Tasks that are reading or writing are woken.
     pub fn shutdown(&self, how: Shutdown) {
         match &self.0 {
             CloserKind::Real(closer) => closer.shutdown(how),
@@ -77,12 +79,15 @@ enum SenderKind {
     Sim(sim::net::Sender),
 }
 
-/// A port that this process owns and its shards may share. Fails loudly if another process
-/// listens there. Keep it while the shards listen.
+/// Reserves a port for this process so that its shards can share it. Keep the claim for as long as
+/// the shards listen.
 pub struct PortClaim(real::port::PortClaim);
 
 impl PortClaim {
-    /// Claims `addr`; port 0 picks a free one.
+    /// Claims `addr`; port 0 picks a free port.
+    ///
+    /// # Errors
+    /// Fails if the address cannot be bound, for example because another process listens on it.
     pub fn new(addr: SocketAddr) -> io::Result<Self> {
         real::port::PortClaim::new(addr).map(Self)
     }
@@ -101,8 +106,11 @@ impl Listener {
         Self(ListenerKind::Sim(listener))
     }
 
-    /// The next connection. Safe to drop. After [`Listener::close`] it fails with
-    /// `ConnectionAborted`; other errors (too many open files) pass, so the caller goes on.
+    /// Accepts the next connection. Cancel safe.
+    ///
+    /// # Errors
+    /// `ConnectionAborted` after [`Listener::close`]. Other errors, such as too many open files,
+    /// are transient and the caller should retry.
     pub async fn accept(&self) -> io::Result<Stream> {
         match &self.0 {
             ListenerKind::Real(listener) => listener.accept().await.map(Stream::real),
@@ -110,7 +118,7 @@ impl Listener {
         }
     }
 
-    /// Ends accepting at once, and the port is free. Accepted connections live on.
+    /// Stops accepting and frees the port immediately. Accepted connections stay open.
     pub fn close(&self) {
         match &self.0 {
             ListenerKind::Real(listener) => listener.close(),
@@ -118,7 +126,7 @@ impl Listener {
         }
     }
 
-    /// The address it listens on, with its real port.
+    /// The bound address, including the assigned port.
     pub fn local_addr(&self) -> SocketAddr {
         match &self.0 {
             ListenerKind::Real(listener) => listener.local_addr(),
@@ -135,7 +143,7 @@ impl Stream {
         Self(StreamKind::Sim(stream))
     }
 
-    /// The two halves; each may live in a task of its own.
+    /// Splits the stream into a reading and a writing half, which can be used by different tasks.
     pub fn split(self) -> (Receiver, Sender) {
         match self.0 {
             StreamKind::Real(stream) => {
@@ -149,7 +157,7 @@ impl Stream {
         }
     }
 
-    /// A handle that can end the connection from elsewhere.
+    /// Returns a handle that can shut down the connection from another task.
     pub fn closer(&self) -> Closer {
         match &self.0 {
             StreamKind::Real(stream) => Closer(CloserKind::Real(stream.closer())),
@@ -157,7 +165,7 @@ impl Stream {
         }
     }
 
-    /// Who is at the other end.
+    /// The peer's address.
     pub fn peer_addr(&self) -> SocketAddr {
         match &self.0 {
             StreamKind::Real(stream) => stream.peer_addr(),
@@ -165,7 +173,7 @@ impl Stream {
         }
     }
 
-    /// Our end's address.
+    /// The local address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
             StreamKind::Real(stream) => stream.local_addr(),
@@ -173,7 +181,7 @@ impl Stream {
         }
     }
 
-    /// Ends one or both directions at once.
+    /// Shuts down one or both directions immediately.
     pub fn shutdown(&self, how: Shutdown) {
         match &self.0 {
             StreamKind::Real(stream) => stream.shutdown(how),
@@ -183,8 +191,8 @@ impl Stream {
 }
 
 impl Receiver {
-    /// Reads into `buffer` what has arrived, waiting for at least one byte. 0 is the end of the
-    /// stream (or an empty buffer). Safe to drop: bytes are taken only when it returns.
+    /// Waits for at least one byte and reads into `buffer`. Returns 0 at the end of the stream or
+    /// if `buffer` is empty. Cancel safe: bytes are consumed only when the call returns.
     pub async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             ReceiverKind::Real(receiver) => receiver.read(buffer).await,
@@ -192,12 +200,13 @@ impl Receiver {
         }
     }
 
-    /// So many bytes are on their way, at least: who waits to read them is woken when many of them are here, not by each
-    /// packet. It holds until it is said again; after the last of them, say 1.
+    /// Hints that at least `bytes` more bytes will arrive, so that the reader is woken once many
+    /// are available instead of for each packet. The hint stays in effect until the next call;
+    /// reset it to 1 once they have been read.
     pub fn expect(&self, bytes: usize) {
         match &self.0 {
             ReceiverKind::Real(receiver) => receiver.expect(bytes),
-            // Whoever waits there is woken by whatever comes.
+            // A simulated reader is woken by any data.
             ReceiverKind::Sim(_) => {}
         }
     }
@@ -206,7 +215,7 @@ impl Receiver {
     /// it first. Reserve before calling; without spare capacity it fails with `InvalidInput`.
     pub async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         if buffer.capacity() == buffer.len() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "no room to read into"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the read buffer has no spare capacity"));
         }
         match &mut self.0 {
             ReceiverKind::Real(receiver) => receiver.read_buf(buffer).await,
@@ -214,7 +223,7 @@ impl Receiver {
         }
     }
 
-    /// Who is at the other end.
+    /// The peer's address.
     pub fn peer_addr(&self) -> SocketAddr {
         match &self.0 {
             ReceiverKind::Real(receiver) => receiver.peer_addr(),
@@ -222,7 +231,7 @@ impl Receiver {
         }
     }
 
-    /// Ends one or both directions of the connection at once.
+    /// Shuts down one or both directions of the connection immediately.
     pub fn shutdown(&self, how: Shutdown) {
         match &self.0 {
             ReceiverKind::Real(receiver) => receiver.shutdown(how),
@@ -232,9 +241,9 @@ impl Receiver {
 }
 
 impl Sender {
-    /// Sends all bytes of all slices in order, in as few system calls as the kernel takes, or
-    /// fails. The slices are consumed. If the future is dropped, some prefix was sent and the
-    /// connection is of no more use.
+    /// Sends all slices in order, with as few system calls as possible. The slices are consumed.
+    /// Not cancel safe: if the future is dropped, an unknown prefix was sent and the connection
+    /// must be closed.
     pub async fn send(&mut self, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         match &mut self.0 {
             SenderKind::Real(sender) => sender.send(slices).await,
@@ -247,7 +256,7 @@ impl Sender {
         self.send(&mut [IoSlice::new(bytes)]).await
     }
 
-    /// Who is at the other end.
+    /// The peer's address.
     pub fn peer_addr(&self) -> SocketAddr {
         match &self.0 {
             SenderKind::Real(sender) => sender.peer_addr(),
@@ -255,7 +264,7 @@ impl Sender {
         }
     }
 
-    /// Ends one or both directions of the connection at once.
+    /// Shuts down one or both directions of the connection immediately.
     pub fn shutdown(&self, how: Shutdown) {
         match &self.0 {
             SenderKind::Real(sender) => sender.shutdown(how),
@@ -263,7 +272,8 @@ impl Sender {
         }
     }
 
-    /// Ends the connection so that the peer reads an error, not an end (TCP's RST). What is under way may be lost.
+    /// Aborts the connection with a TCP RST, so that the peer reads an error instead of end of
+    /// stream. Data in flight may be lost.
     pub fn reset(&self) {
         match &self.0 {
             SenderKind::Real(sender) => sender.reset(),

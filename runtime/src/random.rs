@@ -1,6 +1,6 @@
-//! SplitMix64: a small, fast, even stream of numbers from a seed. Not for secrets.
+//! SplitMix64, a small and fast seeded random number generator. Not cryptographically secure.
 
-/// The next number; `state` moves on.
+/// Advances `state` and returns the next number.
 pub(crate) fn split_mix(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let mut z = *state;
@@ -9,7 +9,8 @@ pub(crate) fn split_mix(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// An independent stream: its own state, so that drawing from one concern does not move another.
+/// An independent random stream. Each subsystem has its own, so that drawing from one does not
+/// affect the others.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 

@@ -1,6 +1,6 @@
-//! The real world: io_uring or epoll, sockets, files, threads.
+//! The real (not simulated) runtime: io_uring or epoll, sockets, files and threads.
 //!
-//! `engine` is the loop that everything else hangs on; read it first.
+//! Start with `engine`, the event loop that drives everything else.
 
 pub(crate) mod allowance;
 pub(crate) mod blocking;
@@ -38,7 +38,7 @@ use crate::lag::LoopLag;
 use crate::sync::Notify;
 use crate::{BlockingPanicked, Io, Nanos, ShardId, ShardsConfig, TaskClass};
 
-/// One shard of the real world.
+/// One shard's handle to the real runtime.
 #[derive(Clone)]
 pub(crate) struct World(pub(crate) Rc<Inner>);
 
@@ -56,7 +56,7 @@ pub(crate) struct Inner {
     random: Cell<u64>,
 }
 
-/// Whether this shard was told to stop.
+/// Whether this shard has been requested to stop.
 #[derive(Default)]
 pub(crate) struct Stop {
     pub(crate) told: Cell<bool>,
@@ -70,7 +70,7 @@ impl Inner {
 }
 
 impl World {
-    /// For the thread that calls it, and for no other.
+    /// Creates the runtime for the calling thread. It must not be used from any other thread.
     pub(crate) fn new(shard: ShardId, config: &ShardsConfig) -> io::Result<Self> {
         Self::with(kernel::Setup::default(), shard, config)
     }
@@ -109,7 +109,7 @@ impl World {
         self.0.kernel.io()
     }
 
-    /// Waits until the kernel was visited and everybody who was ready has run.
+    /// Yields until the event loop has polled for I/O and all ready tasks have run.
     pub(crate) async fn turn(&self) {
         self.step_back(Self::wake_after_visit).await;
     }
@@ -118,7 +118,7 @@ impl World {
         self.step_back(Self::wake_in_a_lull).await;
     }
 
-    /// Waits once, until what `line_up` has arranged wakes the task.
+    /// Yields once. `schedule_wake` must arrange for the task to be woken.
     async fn step_back(&self, line_up: impl Fn(&Self, &std::task::Waker)) {
         let mut waited = false;
         poll_fn(|context| {
@@ -135,7 +135,7 @@ impl World {
         self.0.rounds.should_turn()
     }
 
-    /// Runs `work` on a thread where it may block.
+    /// Runs `work` on the blocking thread pool.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -143,7 +143,7 @@ impl World {
         self.0.blocking.run(work).await
     }
 
-    /// As above, with the panic as an error.
+    /// Like `blocking`, but converts a panic into `BlockingPanicked`.
     async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

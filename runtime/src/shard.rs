@@ -1,4 +1,4 @@
-//! Shards: one engine per core, started and stopped together.
+//! Starting and stopping shards, each with its own thread and event loop.
 
 use std::fmt;
 use std::future::Future;
@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use crate::{ShardId, World, real, sim};
 
-/// How a shard asks the kernel for I/O.
+/// The kernel interface that a shard uses for I/O.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Io {
-    /// By io_uring.
+    /// io_uring.
     Uring,
-    /// By epoll, Linux AIO and threads: for machines on which io_uring is forbidden.
+    /// epoll, Linux AIO and threads, for hosts where io_uring is unavailable.
     Epoll,
 }
 
-/// A word that names no [`Io`].
+/// Error returned when a string is not the name of an [`IoBackend`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no way of doing I/O: write uring or epoll")]
+#[error("unknown I/O backend {0:?}: use uring or epoll")]
 pub struct UnknownIo(String);
 
 impl fmt::Display for Io {
@@ -40,25 +40,26 @@ impl FromStr for Io {
     }
 }
 
-/// How to run shards.
+/// Configuration for a set of shards.
 #[derive(Clone, Debug)]
 pub struct ShardsConfig {
-    /// How many shards.
+    /// Number of shards.
     pub shards: usize,
-    /// Pin each shard to a CPU of its own (the first `shards` that this process may use). Without
-    /// effect if there are fewer CPUs than shards, or if a quota leaves this process only a part of
-    /// their time: its neighbours would pin theirs to the same ones.
+    /// Pin each shard to its own CPU (the first `shards` CPUs of the affinity mask). Ignored if
+    /// there are fewer CPUs than shards, or if a CPU quota applies, because other containers would
+    /// pin to the same CPUs.
     pub pin: bool,
-    /// Thread names: `name-0`, `name-1`, ..
+    /// Thread name prefix: threads are named `name-0`, `name-1` and so on.
     pub name: String,
-    /// SIGTERM and SIGINT stop the shards.
+    /// Whether SIGTERM and SIGINT stop the shards.
     pub signals: bool,
-    /// Memory for chunks and frames, per shard: up to here what comes back is kept for reuse.
+    /// Per-shard budget for chunks and frames, in bytes. Freed memory is kept for reuse up to this
+    /// total.
     pub pool_bytes: usize,
-    /// Keep looking for events this long before sleeping: a wake-up less for each event that comes
-    /// in time. Only for cores nobody else uses.
+    /// How long to busy-poll before sleeping. Saves a wake-up for each event that arrives in that
+    /// time. Use it only on dedicated cores.
     pub spin: Duration,
-    /// How to ask the kernel for I/O. By default io_uring where it works, and epoll elsewhere.
+    /// The I/O backend. `None` uses io_uring if it is available and epoll otherwise.
     pub io: Option<Io>,
 }
 
@@ -76,19 +77,19 @@ impl Default for ShardsConfig {
     }
 }
 
-/// What a shard's first task gets.
+/// The arguments of a shard's main task.
 pub struct ShardContext {
-    /// The shard's machine.
+    /// The shard's runtime handle.
     pub world: World,
-    /// Which shard.
+    /// This shard's id.
     pub shard: ShardId,
-    /// How many there are.
+    /// Total number of shards.
     pub shards: usize,
-    /// Stops them all.
+    /// Stops all shards.
     pub stop: StopHandle,
 }
 
-/// Tells every shard of a run to stop. May be cloned and sent anywhere.
+/// Requests all shards that were started together to stop. Can be cloned and sent to any thread.
 #[derive(Clone)]
 pub struct StopHandle(StopKind);
 
@@ -106,7 +107,7 @@ impl StopHandle {
         Self(StopKind::Sim(stop))
     }
 
-    /// Tells them. Telling them again changes nothing.
+    /// Requests the shards to stop. Idempotent.
     pub fn stop(&self) {
         match &self.0 {
             StopKind::Real(stopper) => stopper.stop(),
@@ -115,10 +116,12 @@ impl StopHandle {
     }
 }
 
-/// Runs one engine per shard, each with the future that `start` makes for it, until all have
-/// ended; returns their values in order. Fails if one cannot start:
-/// shards that already run are then told to stop, and the process should end. Blocks the calling
-/// thread.
+/// Runs the future that `start` creates on each shard, blocks until all have completed, and returns
+/// their outputs in shard order.
+///
+/// # Errors
+/// Fails if a shard panics or cannot start. Shards that are already running are then requested to
+/// stop, and the process should exit.
 pub fn run_shards<F, R, T>(config: &ShardsConfig, start: F) -> io::Result<Vec<T>>
 where
     F: Fn(ShardContext) -> R + Send + Sync + 'static,
@@ -128,31 +131,31 @@ where
     real::shard::run(config, start)
 }
 
-/// Shards that run beside the caller, who must [`join`](Self::join) them in the end.
+/// Shards that run in the background. The caller must eventually [`join`](Self::join) them.
 pub struct RunningShards<T> {
     stop: StopHandle,
     threads: real::shard::Threads<T>,
 }
 
 impl<T> RunningShards<T> {
-    /// Tells them to stop.
+    /// Requests the shards to stop.
     pub fn stop(&self) {
         self.stop.stop();
     }
 
-    /// Waits until all have ended; returns their values in order.
+    /// Waits for all shards and returns their outputs in shard order.
     ///
     /// # Errors
-    /// One of them panicked, or could not start.
+    /// Fails if a shard panicked or could not start.
     pub fn join(self) -> io::Result<Vec<T>> {
         real::shard::join(self.threads)
     }
 }
 
-/// As [`run_shards`], but returns as soon as they run. Signals are for somebody else in the process.
+/// Like [`run_shards`], but returns once the shards are running and does not handle signals.
 ///
 /// # Errors
-/// As [`run_shards`].
+/// Fails if a shard cannot start.
 pub fn start_shards<F, R, T>(config: &ShardsConfig, start: F) -> io::Result<RunningShards<T>>
 where
     F: Fn(ShardContext) -> R + Send + Sync + 'static,
@@ -164,13 +167,13 @@ where
     Ok(RunningShards { stop: StopHandle::real(stop), threads })
 }
 
-/// Runs one shard on this thread until the future ends: tools, clients, tests. No pinning, no
-/// signal handling.
+/// Runs a single shard on the current thread until the future completes, without pinning or signal
+/// handling. For tools, clients and tests.
 pub fn block_on<R: Future>(start: impl FnOnce(World) -> R) -> io::Result<R::Output> {
     block_on_with(&ShardsConfig::default(), start)
 }
 
-/// The same with the memory and the I/O that a configuration names.
+/// Like [`block_on`], with the memory budget and I/O backend from `config`.
 pub fn block_on_with<R: Future>(
     config: &ShardsConfig,
     start: impl FnOnce(World) -> R,

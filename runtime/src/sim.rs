@@ -1,9 +1,11 @@
-//! The simulated world: one thread, virtual time, and a seed that decides everything else.
+//! The deterministic simulator: one thread, virtual time, and a seed that determines everything
+//! else.
 //!
-//! A [`Sim`] holds any number of machines (nodes), each with a disk, joined by a network. Tasks of
-//! all nodes share one executor; which ready task runs next, how long every operation takes and
-//! which faults strike come from the seed, so the same seed gives the same run, checked by
-//! [`Sim::trace_hash`]. Computing takes no time; time passes when nobody can run.
+//! A [`Sim`] contains any number of nodes, each with a disk, connected by a network. The tasks of
+//! all nodes share one executor. The seed determines which ready task runs next, how long each
+//! operation takes and which faults occur, so the same seed reproduces the same run;
+//! [`Sim::trace_hash`] verifies this. Computation takes no virtual time; the clock advances only
+//! when no task is ready.
 
 pub(crate) mod apart;
 pub(crate) mod disk;
@@ -46,7 +48,7 @@ pub(crate) struct Inner {
     wall_origin_ms: Cell<i64>,
 }
 
-/// A simulated machine's number.
+/// Identifies a simulated node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct NodeId(pub u16);
 
@@ -56,7 +58,7 @@ struct Node {
     stop: Arc<Stop>,
 }
 
-/// Whether a node was told to stop, and who waits for it. `Send`, as the real one.
+/// A node's stop request and the tasks that wait for it. `Send`, like its real counterpart.
 #[derive(Default)]
 pub(crate) struct Stop {
     told: AtomicBool,
@@ -90,12 +92,12 @@ struct Shard {
     lag: LagHistogram,
 }
 
-/// Why a simulation ended before its first task did.
+/// Why a simulation ended before its main task completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stuck {
-    /// No task is ready and no timer runs; these tasks wait, named by where they were spawned.
+    /// No task is ready and no timer is pending. Lists the waiting tasks by spawn location.
     Deadlock(Vec<String>),
-    /// Tasks kept waking each other without time passing; these were ready.
+    /// Tasks kept waking each other without virtual time advancing. Lists the ready tasks.
     Livelock(Vec<String>),
 }
 
@@ -106,14 +108,14 @@ impl fmt::Display for Stuck {
                 write!(f, "no task is ready and no timer runs; waiting: {}", tasks.join(", "))
             }
             Self::Livelock(tasks) => {
-                write!(f, "time stands still; ready: {}", tasks.join(", "))
+                write!(f, "virtual time is not advancing; ready: {}", tasks.join(", "))
             }
         }
     }
 }
 impl std::error::Error for Stuck {}
 
-/// Independent streams of randomness, so that one more packet does not change the disk's faults.
+/// Salts for independent random streams, so that an extra packet does not change the disk's faults.
 pub(crate) mod salt {
     pub(crate) const SCHEDULE: u64 = 1;
     pub(crate) const WORLD: u64 = 2;
@@ -123,7 +125,7 @@ pub(crate) mod salt {
 }
 
 impl Sim {
-    /// A simulation that `seed` decides: one node with an empty disk and no faults, until changed.
+    /// Creates a simulation from `seed`, initially with one node, an empty disk and no faults.
     pub fn new(seed: u64) -> Self {
         Self(Rc::new(Inner {
             executor: task::Executor::new(seed),
@@ -136,13 +138,16 @@ impl Sim {
         }))
     }
 
-    /// The seed it was made with.
+    /// The simulation's seed.
     pub fn seed(&self) -> u64 {
         self.0.seed
     }
 
-    /// Runs the future, on node 0, until it ends; then every other task is dropped where it
-    /// stands. May be called again: time, disks and faults go on.
+    /// Runs the future on node 0 until it completes, then drops all other tasks. May be called
+    /// again; time, disks and faults carry over.
+    ///
+    /// # Errors
+    /// Fails if the simulation deadlocks or livelocks.
     pub fn run<R: Future>(
         &self,
         start: impl FnOnce(crate::World) -> R,
@@ -151,7 +156,11 @@ impl Sim {
         self.0.executor.run(first)
     }
 
-    /// Runs one future per shard of node 0, as [`crate::run_shards`] does; their values in order.
+    /// Runs one future per shard of node 0, like [`crate::run_shards`], and returns their outputs
+    /// in shard order.
+    ///
+    /// # Errors
+    /// Fails if the simulation deadlocks or livelocks.
     pub fn run_shards<R, T>(
         &self,
         shards: usize,
@@ -169,7 +178,7 @@ impl Sim {
                 let world = context.world.clone();
                 let task = start(context);
                 world.spawn(crate::TaskClass::Serve, async move {
-                    // Nobody listening means that the simulation ended.
+                    // The send fails only if the simulation has ended.
                     drop(sender.send(task.await));
                 });
                 receiver
@@ -184,7 +193,7 @@ impl Sim {
         })
     }
 
-    /// So many shards of a node, for whoever runs a future on each.
+    /// Creates the contexts for `shards` shards of a node. The caller spawns a task on each.
     pub fn shards(&self, node: NodeId, shards: usize) -> Vec<ShardContext> {
         let context = |index| {
             let shard = ShardId(u16::try_from(index).unwrap_or(u16::MAX));
@@ -212,8 +221,8 @@ impl Sim {
         self.node(node).disk
     }
 
-    /// Puts another disk into a node, an image after a crash for instance. Handles made before
-    /// keep the old one.
+    /// Replaces a node's disk, for example with a crash image. Existing `World` handles keep the
+    /// old disk.
     pub fn set_disk(&self, node: NodeId, disk: SimDisk) {
         self.node(node);
         if let Some(node) = self.0.nodes.borrow_mut().get_mut(&node) {
@@ -226,9 +235,9 @@ impl Sim {
         &self.0.net
     }
 
-    /// Ends a node's process: its tasks are dropped where they stand, its connections break, its
-    /// ports are free. Its disk keeps what the page cache and the device have; use
-    /// [`SimDisk::kill`] or [`SimDisk::crash`] for what the next process finds.
+    /// Kills a node's process: drops its tasks, resets its connections and frees its ports. The
+    /// disk is left unchanged; use [`SimDisk::kill`] or [`SimDisk::crash`] to get the state that
+    /// the next process finds.
     pub fn kill(&self, node: NodeId) {
         self.0.executor.drop_tasks(node);
         self.0.net.break_node(node);
@@ -237,30 +246,32 @@ impl Sim {
         }
     }
 
-    /// Kills a node's process. The next one finds what the page cache has.
+    /// Kills a node's process without a power loss, so that completed but unsynced writes stay
+    /// visible.
     pub fn end_process(&self, node: NodeId) {
         self.kill(node);
         self.set_disk(node, self.disk(node).kill());
     }
 
-    /// Has everything that runs on a node stand still, as SIGSTOP does, or go on. Its connections stay.
+    /// Pauses or resumes all tasks of a node, like SIGSTOP and SIGCONT. Its connections stay open.
     pub fn set_paused(&self, node: NodeId, paused: bool) {
         if paused { self.0.executor.pause(node) } else { self.0.executor.resume(node) }
     }
 
-    /// Cuts a node's power. What was not synced may be old, new or garbage, as `seed` decides.
+    /// Simulates a power loss on a node. `seed` determines whether each unsynced sector is old, new
+    /// or garbage.
     pub fn cut_power(&self, node: NodeId, seed: u64) {
         self.kill(node);
         self.set_disk(node, self.disk(node).crash(seed));
     }
 
-    /// Takes a node's disk away, and with it whoever ran there, and puts in an empty one.
+    /// Kills a node's process and replaces its disk with an empty one.
     pub fn replace_disk(&self, node: NodeId, seed: u64) {
         self.kill(node);
         self.set_disk(node, SimDisk::new(seed));
     }
 
-    /// Cuts a node off from every other that there is by now, or heals it, both ways.
+    /// Partitions a node from all other existing nodes in both directions, or heals that partition.
     pub fn isolate(&self, node: NodeId, isolated: bool) {
         let others: Vec<NodeId> = self.0.nodes.borrow().keys().copied().collect();
         for other in others.into_iter().filter(|other| *other != node) {
@@ -269,12 +280,13 @@ impl Sim {
         }
     }
 
-    /// Tells a node's shards to stop, as SIGTERM does.
+    /// Requests a node's shards to stop, like SIGTERM.
     pub fn stop(&self, node: NodeId) {
         self.node(node).stop.tell();
     }
 
-    /// Lets callgrind count what runs on a node from now on, and nothing else; or nothing. See `sim/apart.rs`.
+    /// Selects the only node whose instructions callgrind counts from now on, or none. See
+    /// `sim/apart.rs`.
     pub fn measure(&self, node: Option<NodeId>) {
         self.0.executor.measure(node);
     }
@@ -284,14 +296,15 @@ impl Sim {
         self.0.executor.now()
     }
 
-    /// Sets the wall clock; it runs on with virtual time from here.
+    /// Sets the wall clock, in milliseconds since the Unix epoch. It then advances with virtual
+    /// time.
     pub fn set_wall_ms(&self, wall_ms: i64) {
         let passed = self.now().get() / 1_000_000;
         self.0.wall_origin_ms.set(wall_ms - i64::try_from(passed).unwrap_or(i64::MAX));
     }
 
-    /// A hash over which task ran when: equal for equal seeds, or something is not decided by the
-    /// seed.
+    /// A hash of which task ran at what time. Different hashes for the same seed indicate
+    /// nondeterminism.
     pub fn trace_hash(&self) -> u64 {
         self.0.executor.trace_hash()
     }
@@ -358,14 +371,14 @@ impl World {
         self.executor().sleep_until(self.now() + duration).await;
     }
 
-    /// A round of a real reactor takes some microseconds, so time passes here too: a loop that
-    /// waits for the machine by taking turns ends.
+    /// Yields for a few microseconds of virtual time, as a real event loop would, so that a loop
+    /// that waits by yielding makes progress.
     pub(crate) async fn turn(&self) {
         let micros = 1 + self.executor().draw(20);
         self.sleep(Duration::from_micros(micros)).await;
     }
 
-    /// Runs the work at once, after the time it took to reach a thread.
+    /// Runs the work inline, after a delay that simulates the hand-off to a thread.
     pub(crate) async fn blocking<T>(&self, work: impl FnOnce() -> T) -> std::thread::Result<T> {
         let micros = 10 + self.executor().draw(200);
         self.sleep(Duration::from_micros(micros)).await;

@@ -1,4 +1,5 @@
-//! Waiting for one another on one shard: no atomics, no locks, not `Send`.
+//! Synchronization primitives for the tasks of one shard. They use no atomics or locks and are not
+//! `Send`.
 
 mod gate;
 mod notify;

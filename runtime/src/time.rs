@@ -1,11 +1,11 @@
-//! Points of monotonic time: the only time by which anything is ordered.
+//! Monotonic timestamps. Events are ordered only by this clock, never by the wall clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A point of monotonic time, in nanoseconds since an origin that is the same for all shards of a
-/// process (real) or of a simulation, and means nothing outside it.
+/// A monotonic timestamp in nanoseconds. The origin is shared by all shards of a process or
+/// simulation and is meaningless outside it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Nanos(u64);
 
@@ -23,7 +23,7 @@ impl Nanos {
     pub const fn get(self) -> u64 {
         self.0
     }
-    /// Time from `earlier` to here; zero if `earlier` is later.
+    /// Time elapsed from `earlier` to `self`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

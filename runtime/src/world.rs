@@ -1,4 +1,4 @@
-//! What a shard may ask of the machine, in the real world or a simulated one.
+//! [`World`], a shard's interface to time, tasks, disk, network and memory, real or simulated.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -13,7 +13,7 @@ use crate::lag::LoopLag;
 use crate::net::{ListenOptions, Listener, Stream};
 use crate::{Disk, Io, Nanos, real, sim};
 
-/// A shard's handle to its machine. Cheap to clone, belongs to one shard, not `Send`.
+/// A shard's handle to the runtime. Cheap to clone, tied to one shard, and not `Send`.
 #[derive(Clone)]
 pub struct World(pub(crate) Kind);
 
@@ -33,7 +33,7 @@ impl ShardId {
         (0..u16::try_from(count).unwrap_or(u16::MAX)).map(Self)
     }
 
-    /// As an index into per-shard lists.
+    /// The shard number as an index into per-shard lists.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -45,16 +45,16 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Who goes first when a shard is busy.
+/// The scheduling priority of a task on a busy shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TaskClass {
-    /// Someone waits for it.
+    /// Latency-sensitive work, such as serving requests.
     Serve,
-    /// Retention, compaction, scrubbing: a tenth of the shard when it is busy.
+    /// Work such as retention, compaction and scrubbing. Gets a tenth of the time of a busy shard.
     Background,
 }
 
-/// The time ran out first.
+/// Error returned when a timeout expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -70,7 +70,7 @@ impl From<Elapsed> for io::Error {
     }
 }
 
-/// Work on a blocking thread panicked; the message, if it was text.
+/// A closure on the blocking pool panicked. Contains the panic message if it was a string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockingPanicked(pub String);
 
@@ -81,7 +81,7 @@ impl fmt::Display for BlockingPanicked {
 }
 impl std::error::Error for BlockingPanicked {}
 impl BlockingPanicked {
-    #[expect(clippy::needless_pass_by_value, reason = "it is what map_err hands over")]
+    #[expect(clippy::needless_pass_by_value, reason = "map_err passes it by value")]
     pub(crate) fn new(panic: Box<dyn std::any::Any + Send>) -> Self {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.into()));
@@ -103,7 +103,8 @@ impl World {
         }
     }
 
-    /// Milliseconds since 1970. For timestamps only, never for order: it may jump.
+    /// Milliseconds since the Unix epoch. The wall clock may jump, so use it for timestamps but
+    /// never for ordering.
     pub fn wall_ms(&self) -> i64 {
         match &self.0 {
             Kind::Real(_) => real::clock::wall_ms(),
@@ -111,7 +112,7 @@ impl World {
         }
     }
 
-    /// Waits at least `duration`. Safe to drop.
+    /// Waits for at least `duration`. Cancel safe.
     pub async fn sleep(&self, duration: Duration) {
         match &self.0 {
             Kind::Real(world) => world.sleep(duration).await,
@@ -119,7 +120,7 @@ impl World {
         }
     }
 
-    /// Waits until `deadline` is reached. Safe to drop.
+    /// Waits until `deadline`. Cancel safe.
     pub async fn sleep_until(&self, deadline: Nanos) {
         match &self.0 {
             Kind::Real(world) => world.sleep_until(deadline).await,
@@ -127,7 +128,10 @@ impl World {
         }
     }
 
-    /// Waits for `future` at most `duration`; when the time is up the future is dropped.
+    /// Runs `future` for at most `duration`.
+    ///
+    /// # Errors
+    /// Fails, dropping the future, if the time expires first.
     pub async fn timeout<T>(
         &self,
         duration: Duration,
@@ -144,8 +148,8 @@ impl World {
         .await
     }
 
-    /// Starts a task that lives by itself. It first runs later, never within this call, and ends
-    /// by finishing: tell it to (a closed queue, a gate), for nothing can cancel it.
+    /// Spawns a detached task on this shard. It does not run during this call. Tasks cannot be
+    /// cancelled, so give it a way to exit, such as a closed queue or a gate.
     #[track_caller]
     pub fn spawn(&self, class: TaskClass, task: impl Future<Output = ()> + 'static) {
         match &self.0 {
@@ -154,8 +158,8 @@ impl World {
         }
     }
 
-    /// Hands over to the other tasks and to the machine: I/O is submitted and reaped before this
-    /// returns. What every loop does that may run longer than 50 µs.
+    /// Yields to other tasks; pending I/O is submitted and reaped before this returns. Any loop
+    /// that may run longer than 50 µs must yield.
     pub async fn turn(&self) {
         match &self.0 {
             Kind::Real(world) => world.turn().await,
@@ -163,8 +167,9 @@ impl World {
         }
     }
 
-    /// Between the pieces of long work for a client. Those who give way go on one at a time: when nobody else is ready, or after
-    /// 300 µs. A small request takes several rounds, and with [`Self::turn`] it would meet a piece of everybody's in each.
+    /// Yields at low priority between steps of long work for a client. Such tasks resume one at a
+    /// time, when no other task is ready or after 300 µs. With [`Self::yield_now`], a small request
+    /// would wait for one step of every long task in each of the several rounds it needs.
     pub async fn give_way(&self) {
         match &self.0 {
             Kind::Real(world) => world.give_way().await,
@@ -172,7 +177,7 @@ impl World {
         }
     }
 
-    /// Takes a turn if this task has run long enough that others wait. Nearly free otherwise.
+    /// Yields if the shard has not polled for I/O recently. Very cheap otherwise.
     pub async fn turn_if_needed(&self) {
         let needed = match &self.0 {
             Kind::Real(world) => world.should_turn(),
@@ -183,8 +188,11 @@ impl World {
         }
     }
 
-    /// Runs `work` on a thread where it may block or compute for long. It runs to its end even if
-    /// this future is dropped.
+    /// Runs blocking or CPU-heavy `work` on the blocking pool. It runs to completion even if the
+    /// future is dropped.
+    ///
+    /// # Errors
+    /// Fails if `work` panics.
     pub async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -196,8 +204,7 @@ impl World {
         outcome.map_err(BlockingPanicked::new)
     }
 
-    /// A number that nobody can guess from outside, but not a secret: seeded by the kernel or by
-    /// the simulation.
+    /// A random number, seeded by the kernel or by the simulation. Not cryptographically secure.
     pub fn random(&self) -> u64 {
         match &self.0 {
             Kind::Real(world) => world.random(),
@@ -205,10 +212,11 @@ impl World {
         }
     }
 
-    /// Bytes that may keep a secret. Only in a simulation they come from its seed.
+    /// Returns 32 cryptographically secure random bytes. In a simulation they are derived from its
+    /// seed.
     ///
     /// # Errors
-    /// The kernel has none to give.
+    /// Fails if the `getrandom` system call fails.
     pub fn secret(&self) -> io::Result<[u8; 32]> {
         match &self.0 {
             Kind::Real(_) => real::clock::secret(),
@@ -219,7 +227,7 @@ impl World {
         }
     }
 
-    /// Files.
+    /// Returns a handle to the file system.
     pub fn disk(&self) -> Disk {
         match &self.0 {
             Kind::Real(world) => Disk::real(world.clone()),
@@ -237,7 +245,7 @@ impl World {
         }
     }
 
-    /// Connects to `addr`; the connection sends without delay (TCP_NODELAY). Bound it in time with
+    /// Connects to `addr` with TCP_NODELAY set. There is no built-in timeout; use
     /// [`World::timeout`].
     pub async fn connect(&self, addr: SocketAddr) -> io::Result<Stream> {
         match &self.0 {
@@ -246,31 +254,32 @@ impl World {
         }
     }
 
-    /// Aligned memory for at least `capacity` bytes from the shard's recycled pool: 4, 8, 16 or 32 KiB, or a
-    /// multiple of 64 KiB.
+    /// Allocates a chunk of at least `capacity` bytes from the shard's pool. The size is rounded up
+    /// to 4, 8, 16 or 32 KiB, or to a multiple of 64 KiB.
     pub fn chunk(&self, capacity: usize) -> Chunk {
         Chunk::new(self.pool(), capacity)
     }
 
-    /// The same for a chunk that is filled bit by bit. Fresh memory gets its pages as that goes on: a mebibyte of them at once stops
-    /// the shard for half a millisecond and more.
+    /// Like [`World::chunk`], for a chunk that is filled gradually. New memory is pre-faulted in
+    /// steps, because faulting in 1 MiB at once stalls the shard for half a millisecond or more.
     pub fn lazy_chunk(&self, capacity: usize) -> Chunk {
         Chunk::lazy(self.pool(), capacity)
     }
 
-    /// Memory for a large frame of `bytes`, whose byte at `aligned` will lie at a block boundary. Its
-    /// bytes may be kept where they were received, on any shard: see [`Chunk::shared`].
+    /// Allocates a receive buffer for a large frame of `bytes`, with its byte at offset `aligned`
+    /// on a block boundary. Any shard can then keep the data without copying; see
+    /// [`Chunk::shared`].
     pub fn frame(&self, bytes: usize, aligned: usize) -> Frame {
         self.pool().frame(bytes, aligned)
     }
 
-    /// Returns memory that the shard's pool keeps for reuse to the machine. What is taken next costs its
-    /// page faults again.
+    /// Returns the free memory of the shard's pool to the OS. Later allocations incur page faults
+    /// again.
     pub fn release_memory(&self) {
         self.pool().release();
     }
 
-    /// What the shard's memory pool holds and did.
+    /// Usage and counters of the shard's memory pool.
     pub fn pool_stats(&self) -> PoolStats {
         self.pool().stats()
     }
@@ -282,7 +291,7 @@ impl World {
         }
     }
 
-    /// Which shard this is.
+    /// This shard's id.
     pub fn shard(&self) -> ShardId {
         match &self.0 {
             Kind::Real(world) => world.0.shard,
@@ -290,7 +299,7 @@ impl World {
         }
     }
 
-    /// Ends when the shard is told to stop (SIGTERM, SIGINT, or a [`crate::StopHandle`]).
+    /// Completes when the shard is requested to stop (SIGTERM, SIGINT or a [`crate::StopHandle`]).
     pub async fn stopping(&self) {
         match &self.0 {
             Kind::Real(world) => {
@@ -302,7 +311,7 @@ impl World {
         }
     }
 
-    /// Whether the shard was told to stop.
+    /// Whether the shard has been requested to stop.
     pub fn is_stopping(&self) -> bool {
         match &self.0 {
             Kind::Real(world) => world.0.stop.told.get(),
@@ -310,7 +319,7 @@ impl World {
         }
     }
 
-    /// How the shard asks the kernel for I/O, to be shown to people; nothing if the machine is simulated.
+    /// The I/O backend in use, for diagnostics. `None` in a simulation.
     pub fn io(&self) -> Option<Io> {
         match &self.0 {
             Kind::Real(world) => Some(world.io()),
@@ -318,7 +327,7 @@ impl World {
         }
     }
 
-    /// How long events had to wait for the shard so far.
+    /// The distribution of the shard's event loop lag since it started.
     pub fn loop_lag(&self) -> LoopLag {
         match &self.0 {
             Kind::Real(world) => world.loop_lag(),

@@ -1,4 +1,4 @@
-//! What a world promises, run against the real one and the simulated one.
+//! Contract tests for `World`, run against both the real runtime and the simulator.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::io::{ErrorKind, IoSlice};
@@ -20,7 +20,7 @@ use runtime::{
 const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous: false };
 const SYNC: OpenOptions = OpenOptions { create: true, write: true, synchronous: true };
 
-/// The real world's ways of doing I/O.
+/// The real I/O backends.
 const BOTH: [Option<Io>; 2] = [Some(Io::Uring), Some(Io::Epoll)];
 
 /// A directory on a real disk, removed when dropped.
@@ -32,7 +32,7 @@ fn any_port() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
-/// Runs the story in the real world, once by each way of doing I/O, and in simulated ones.
+/// Runs the scenario on each real I/O backend and in the simulator with several seeds.
 fn check<F: Future<Output = ()>>(story: impl Fn(World, PathBuf) -> F) {
     for io in BOTH {
         let directory = directory();
@@ -53,7 +53,7 @@ fn check<F: Future<Output = ()>>(story: impl Fn(World, PathBuf) -> F) {
             sim.run(told).unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
             sim.trace_hash()
         };
-        assert_eq!(trace(), trace(), "seed {seed} decides everything");
+        assert_eq!(trace(), trace(), "seed {seed} must reproduce the same run");
     }
 }
 
@@ -79,7 +79,7 @@ fn what_was_written_is_read_in_any_range() {
         assert!(file.read_at(1 << 40, 10).await.unwrap().is_empty());
         assert_eq!(file.len().await.unwrap(), 16384);
         file.truncate(700).await.unwrap();
-        // The rest of the block must not be handed out.
+        // Bytes beyond the end of the file must not be returned, even within its last block.
         assert_eq!(file.read_at(600, 400).await.unwrap()[..], bytes[600..700]);
         assert_eq!(file.read_at(700, 10).await.unwrap().len(), 0);
         file.close().await.unwrap();
@@ -131,7 +131,7 @@ fn parts_of_chunks_are_written_as_one() {
         let read = file.read_at(0, 8 * BLOCK_BYTES).await.unwrap();
         let firsts: Vec<u8> = read.iter().step_by(BLOCK_BYTES).copied().collect();
         assert_eq!(firsts, [0, 3, 4, 5, 6, 7, 9]);
-        // More parts than the kernel takes at once.
+        // More parts than fit into one system call.
         let many: Vec<_> = (0..2500).map(|number| part(number % 3, 1..2)).collect();
         file.write_durable(many, 0).await.unwrap();
         assert_eq!(file.len().await.unwrap(), 2500 * BLOCK_BYTES as u64);
@@ -230,10 +230,10 @@ fn a_closed_listener_ends_its_accept_and_frees_the_port() {
         world.spawn(TaskClass::Serve, async move {
             ended.send(waiting.accept().await.err().map(|error| error.kind())).unwrap();
         });
-        // Whoever gives up waiting leaks nothing and may wait again.
+        // A cancelled accept leaks nothing and can be retried.
         assert!(world.timeout(Duration::from_millis(5), listener.accept()).await.is_err());
         let taken = world.listen(addr, ListenOptions::default()).await;
-        assert_eq!(taken.err().unwrap().kind(), ErrorKind::AddrInUse, "a second start is loud");
+        assert_eq!(taken.err().unwrap().kind(), ErrorKind::AddrInUse, "a second bind must fail");
         listener.close();
         assert_eq!(end.await.unwrap(), Some(ErrorKind::ConnectionAborted));
         world.sleep(Duration::from_millis(20)).await;
@@ -241,7 +241,7 @@ fn a_closed_listener_ends_its_accept_and_frees_the_port() {
     });
 }
 
-/// Runs one future per shard in the real world, and in simulated ones.
+/// Runs one future per shard, on each real backend and in the simulator.
 fn check_shards<F: Future<Output = ()> + 'static>(
     shards: usize,
     start: impl Fn() -> Arc<dyn Fn(ShardContext) -> F + Send + Sync>,
@@ -260,7 +260,7 @@ fn check_shards<F: Future<Output = ()> + 'static>(
 
 #[test]
 fn a_mesh_full_both_ways_delivers_everything_in_order() {
-    // Both send far more than the rings hold before either receives.
+    // Every shard sends far more than the rings hold before it receives anything.
     const COUNT: u32 = 20_000;
     check_shards(3, || {
         let builder = MeshBuilder::<u32>::new(3, 1 << 20);
@@ -275,8 +275,8 @@ fn a_mesh_full_both_ways_delivers_everything_in_order() {
                 }
                 let mut next = [0; 3];
                 let mut batch = Vec::new();
-                // Everything, and then one more from each: a ring ends with either of its shards,
-                // so they leave together.
+                // Receive everything, then one extra message from each shard. A ring closes when
+                // either shard exits, so the shards must exit together.
                 for all in [COUNT, COUNT + 1] {
                     while next.iter().any(|&next| next < all) {
                         mesh.recv(&mut batch).await;
@@ -385,7 +385,7 @@ fn blocking_work_returns_its_value_or_its_panic() {
         assert_eq!(world.blocking(|| 6 * 7).await, Ok(42));
         let panic = world.blocking(|| panic!("planted")).await.unwrap_err();
         assert_eq!(panic.0, "planted");
-        // Its thread is alive.
+        // The pool thread survived the panic.
         assert_eq!(world.blocking(|| 1).await, Ok(1));
     });
 }

@@ -1,5 +1,5 @@
-//! What an engine could get wrong that nobody notices for long: wake-ups that are lost, memory that
-//! goes before the kernel is done with it, ends of streams that nobody hears of.
+//! Tests for event loop bugs that are easy to miss: lost wake-ups, memory freed while the kernel
+//! still uses it, and missed end-of-stream events.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 #[path = "both/ways.rs"]
@@ -23,16 +23,16 @@ use runtime::{
 };
 
 on_both! {
-    a_dropped_write_still_writes_what_the_chunk_held
-    a_write_may_begin_anywhere_in_its_chunk
+    dropped_write_keeps_its_buffer_until_completion
+    write_from_middle_of_chunk_does_not_copy
     no_wake_up_from_another_thread_is_lost
-    a_mesh_that_falls_asleep_between_messages_loses_none
-    timers_fire_in_order_never_early_and_not_after_they_were_dropped
-    a_stream_that_ends_with_its_last_bytes_is_read_to_its_end
-    thousands_of_connections_wait_and_are_served
-    background_work_gets_a_small_share_of_a_busy_shard_and_all_of_an_idle_one
-    who_gives_way_goes_on_alone_and_however_busy_others_are
-    a_read_goes_on_where_the_last_one_ended
+    mesh_loses_no_message_when_shards_sleep
+    timers_fire_in_order_never_early_and_not_after_drop
+    end_of_stream_arriving_with_last_bytes_is_detected
+    thousands_of_idle_connections_are_served
+    background_tasks_are_limited_only_on_busy_shard
+    idle_yielders_resume_one_per_round_without_starving
+    read_into_appends_to_chunk
 }
 
 const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous: false };
@@ -41,7 +41,7 @@ fn any_port() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
-/// Fails the test, instead of hanging it, if `story` does not end in time.
+/// Runs `scenario` with a timeout, so that a lost wake-up fails the test instead of hanging it.
 fn check<F: Future<Output = ()>>(io: Io, story: impl FnOnce(World) -> F + Send + 'static) {
     let (ended, end) = mpsc::channel();
     let thread = std::thread::spawn(move || {
@@ -49,12 +49,12 @@ fn check<F: Future<Output = ()>>(io: Io, story: impl FnOnce(World) -> F + Send +
         ended.send(()).unwrap();
     });
     if let Err(mpsc::RecvTimeoutError::Timeout) = end.recv_timeout(Duration::from_secs(60)) {
-        panic!("a wake-up was lost: nothing happens any more");
+        panic!("the test timed out: a wake-up was lost");
     }
     thread.join().unwrap();
 }
 
-fn a_dropped_write_still_writes_what_the_chunk_held(io: Io) {
+fn dropped_write_keeps_its_buffer_until_completion(io: Io) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     check(io, |world| async move {
         const BYTES: usize = 64 * BLOCK_BYTES;
@@ -70,9 +70,9 @@ fn a_dropped_write_still_writes_what_the_chunk_held(io: Io) {
                 let begun = write.as_mut().poll(&mut Context::from_waker(Waker::noop()));
                 assert!(begun.is_pending());
             }
-            assert!(chunk.unique().is_none(), "the kernel has it");
+            assert!(chunk.unique().is_none(), "the write in flight holds a reference");
             drop(chunk);
-            // Memory that came back too early would be filled with this.
+            // If the memory were recycled too early, this would overwrite it.
             let other = world.chunk(BYTES);
             other.push(&[255; BYTES]).unwrap();
             if round % 8 == 0 {
@@ -84,11 +84,11 @@ fn a_dropped_write_still_writes_what_the_chunk_held(io: Io) {
             let read = file.read_at(u64::from(round) * BYTES as u64, BYTES).await.unwrap();
             assert!(read.iter().all(|&byte| byte == round + 1), "{round}: {}", read[0]);
         }
-        assert!(world.pool_stats().recycled_count > 0, "the memory comes back");
+        assert!(world.pool_stats().recycled_count > 0, "the memory returns to the pool");
     });
 }
 
-fn a_write_may_begin_anywhere_in_its_chunk(io: Io) {
+fn write_from_middle_of_chunk_does_not_copy(io: Io) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     check(io, |world| async move {
         let file = world.disk().open(directory.path().join("f"), WRITE).await.unwrap();
@@ -109,13 +109,13 @@ fn a_write_may_begin_anywhere_in_its_chunk(io: Io) {
     });
 }
 
-/// Wakes a task from another thread, at every point of its engine's falling asleep.
+/// Wakes a task from another thread at every stage of the event loop going to sleep.
 fn no_wake_up_from_another_thread_is_lost(io: Io) {
     check(io, |world| async move {
         let (ask, asked) = mpsc::channel::<(Waker, Arc<AtomicBool>)>();
         let waker = std::thread::spawn(move || {
             for (round, (waker, told)) in asked.iter().enumerate() {
-                // From at once to about as long as a round and the way to sleep take.
+                // Delay from zero up to about the time of one round plus going to sleep.
                 (0..round % 400 * 10).for_each(|_| std::hint::spin_loop());
                 told.store(true, Ordering::Release);
                 waker.wake();
@@ -140,7 +140,7 @@ fn no_wake_up_from_another_thread_is_lost(io: Io) {
     });
 }
 
-fn a_mesh_that_falls_asleep_between_messages_loses_none(io: Io) {
+fn mesh_loses_no_message_when_shards_sleep(io: Io) {
     let (ended, end) = mpsc::channel();
     std::thread::spawn(move || {
         let builder = MeshBuilder::<u32>::new(2, 10);
@@ -169,17 +169,17 @@ fn a_mesh_that_falls_asleep_between_messages_loses_none(io: Io) {
     assert_eq!(end.recv_timeout(Duration::from_secs(60)), Ok(true));
 }
 
-fn timers_fire_in_order_never_early_and_not_after_they_were_dropped(io: Io) {
+fn timers_fire_in_order_never_early_and_not_after_drop(io: Io) {
     check(io, |world| async move {
         let (gate, last, fired) =
             (Gate::new(), Rc::new(Cell::new(runtime::Nanos::ZERO)), Rc::new(Cell::new(0)));
         for number in 0..5_000u64 {
-            // All over 50 ms, out of order.
+            // Deadlines spread over 50 ms, out of order.
             let wait = Duration::from_micros(number * 7_919 % 50_000);
             let (here, pass) = (world.clone(), gate.enter().unwrap());
             let (last, fired) = (last.clone(), fired.clone());
             world.spawn(TaskClass::Serve, async move {
-                // Re-armed again and again, as a connection's timeout is.
+                // Set and cancel a timer repeatedly, as a connection's idle timeout does.
                 for _ in 0..number % 5 {
                     assert!(here.timeout(Duration::from_secs(60), here.turn()).await.is_ok());
                 }
@@ -193,7 +193,7 @@ fn timers_fire_in_order_never_early_and_not_after_they_were_dropped(io: Io) {
         }
         gate.close().await;
         assert_eq!(fired.get(), 5_000);
-        // A timer that was dropped ends no sleep.
+        // A dropped timer must not end a later sleep early.
         let mut nap = Box::pin(world.sleep(Duration::from_millis(5)));
         assert!(nap.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         drop(nap);
@@ -203,7 +203,7 @@ fn timers_fire_in_order_never_early_and_not_after_they_were_dropped(io: Io) {
     });
 }
 
-fn a_stream_that_ends_with_its_last_bytes_is_read_to_its_end(io: Io) {
+fn end_of_stream_arriving_with_last_bytes_is_detected(io: Io) {
     check(io, |world| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
         let addr = listener.local_addr();
@@ -211,7 +211,8 @@ fn a_stream_that_ends_with_its_last_bytes_is_read_to_its_end(io: Io) {
             for round in 0..3_000 {
                 let mut stream = TcpStream::connect(addr).unwrap();
                 stream.write_all(&[1; 100]).unwrap();
-                // The end comes with the bytes, just after them, or while they are read.
+                // Vary whether the FIN arrives with the data, just after it, or while it is being
+                // read.
                 (0..round % 300 * 10).for_each(|_| std::hint::spin_loop());
             }
         });
@@ -230,7 +231,7 @@ fn a_stream_that_ends_with_its_last_bytes_is_read_to_its_end(io: Io) {
     });
 }
 
-fn thousands_of_connections_wait_and_are_served(io: Io) {
+fn thousands_of_idle_connections_are_served(io: Io) {
     const COUNT: usize = 4_000;
     runtime::raise_open_files();
     check(io, |world| async move {
@@ -274,7 +275,7 @@ fn thousands_of_connections_wait_and_are_served(io: Io) {
     });
 }
 
-fn background_work_gets_a_small_share_of_a_busy_shard_and_all_of_an_idle_one(io: Io) {
+fn background_tasks_are_limited_only_on_busy_shard(io: Io) {
     check(io, |world| async move {
         let busy = |class, until: runtime::Nanos, used: Rc<Cell<Duration>>| {
             let here = world.clone();
@@ -303,7 +304,7 @@ fn background_work_gets_a_small_share_of_a_busy_shard_and_all_of_an_idle_one(io:
     });
 }
 
-/// Another thread may hold a waker for longer than the task, or its engine, lives.
+/// Another thread may hold a waker after its task or event loop has exited.
 #[test]
 fn a_waker_may_outlive_its_engine() {
     let (send, receive) = mpsc::channel();
@@ -324,7 +325,7 @@ fn a_waker_may_outlive_its_engine() {
         wakes.fetch_add(1, Ordering::Relaxed);
     });
     assert_eq!(wakes.into_inner(), 10);
-    // And an engine that took its number is not disturbed.
+    // A new event loop that reuses the engine number is not affected.
     let begun = Instant::now();
     runtime::block_on(|world| async move { world.sleep(Duration::from_millis(5)).await }).unwrap();
     assert!(begun.elapsed() >= Duration::from_millis(5));
@@ -332,7 +333,7 @@ fn a_waker_may_outlive_its_engine() {
     runtime::block_on(|_world| async { queue.push(1).await }).unwrap().unwrap();
 }
 
-fn who_gives_way_goes_on_alone_and_however_busy_others_are(io: Io) {
+fn idle_yielders_resume_one_per_round_without_starving(io: Io) {
     check(io, |world| async move {
         let pieces = Rc::new(Cell::new(0));
         for _ in 0..10 {
@@ -349,12 +350,12 @@ fn who_gives_way_goes_on_alone_and_however_busy_others_are(io: Io) {
             world.turn().await;
             assert!(pieces.get() <= before + 1, "{} pieces in one round", pieces.get() - before);
         }
-        // And a shard with nothing else to do does not fall asleep over it.
+        // An otherwise idle shard must not go to sleep while a task is waiting to resume.
         world.give_way().await;
     });
 }
 
-fn a_read_goes_on_where_the_last_one_ended(io: Io) {
+fn read_into_appends_to_chunk(io: Io) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let bytes: Vec<u8> = (0..4 * BLOCK_BYTES + 10).map(|at| (at % 251) as u8).collect();
     std::fs::write(directory.path().join("f"), &bytes).unwrap();

@@ -1,7 +1,7 @@
-//! What the real world promises under conditions a simulation does not have: busy CPUs, full disks,
-//! connections by the thousand. What both worlds promise is in `contract.rs`.
+//! Tests of the real runtime under conditions that the simulator lacks: CPU contention, full disks
+//! and thousands of connections. Behaviour common to both is tested in `contract.rs`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "the figures of every run are shown")]
+#![expect(clippy::print_stdout, reason = "each run prints its measurements")]
 
 #[path = "both/ways.rs"]
 mod both;
@@ -24,21 +24,21 @@ use runtime::{
 };
 
 on_both! {
-    a_busy_task_that_takes_turns_does_not_starve_the_disk
-    a_turn_lets_everybody_run_once
-    a_shard_under_cpu_hogs_neither_hangs_nor_lags
+    yielding_busy_task_does_not_starve_disk_io
+    yield_lets_every_ready_task_run_once
+    shard_stays_responsive_under_cpu_contention
     an_idle_shard_sleeps
-    connections_leave_nothing_behind
-    a_write_that_does_not_fit_is_an_error_and_heals
-    a_short_write_is_no_success
-    given_up_accepts_leak_no_sockets
-    a_second_start_fails_loudly
+    closed_connections_leak_no_memory_or_descriptors
+    write_to_full_disk_fails_until_space_is_freed
+    short_write_is_reported_as_storage_full
+    cancelled_accepts_leak_no_sockets
+    second_claim_of_shared_port_fails
 }
 
 const WRITE: OpenOptions = OpenOptions { create: true, write: true, synchronous: false };
 const SYNC: OpenOptions = OpenOptions { create: true, write: true, synchronous: true };
 
-/// These tests measure; one at a time.
+/// Serializes the tests, because they measure timing and process-wide resources.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
@@ -52,7 +52,8 @@ fn any_port() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
-/// Seconds a long test runs: `CORELOG_LONG`, half a minute at least, or `short` without it.
+/// Duration of a long test in seconds: `CORELOG_LONG` (at least 30) if it is set, otherwise
+/// `short`.
 fn seconds(short: u64) -> u64 {
     let asked = std::env::var("CORELOG_LONG").ok().and_then(|text| text.parse().ok());
     asked.map_or(short, |seconds: u64| seconds.max(30))
@@ -83,7 +84,7 @@ async fn echo(world: World, listener: Listener) {
     }
 }
 
-fn a_busy_task_that_takes_turns_does_not_starve_the_disk(io: Io) {
+fn yielding_busy_task_does_not_starve_disk_io(io: Io) {
     let _alone = alone();
     let directory = directory();
     let (p50, p99) = block_on(io, |world| async move {
@@ -111,15 +112,16 @@ fn a_busy_task_that_takes_turns_does_not_starve_the_disk(io: Io) {
     .unwrap();
     println!("read beside a busy task: p50 {p50:?}, p99 {p99:?}");
     assert!(p50 < Duration::from_millis(1), "{p50:?}");
-    // Other programs share the machine while tests run; the promise is 2 ms on a quiet one.
+    // Other processes share the machine during tests. The 2 ms target applies only to a quiet
+    // machine.
     let quiet = if std::env::var("CORELOG_QUIET").is_ok() { 2 } else { 20 };
     assert!(p99 < Duration::from_millis(quiet), "{p99:?}");
 }
 
-fn a_turn_lets_everybody_run_once(io: Io) {
+fn yield_lets_every_ready_task_run_once(io: Io) {
     let _alone = alone();
     block_on(io, |world| async move {
-        // Two tasks that only take turns: neither returns before everything else has run.
+        // Two tasks that only yield must alternate.
         let order = Rc::new(RefCell::new(Vec::new()));
         let gate = Gate::new();
         for name in ["a", "b"] {
@@ -136,16 +138,17 @@ fn a_turn_lets_everybody_run_once(io: Io) {
         let order = order.borrow();
         assert_eq!(order.len(), 200);
         for pair in order.chunks(2) {
-            assert_ne!(pair[0], pair[1], "a turn lets everybody run once");
+            assert_ne!(pair[0], pair[1], "a yield lets every other task run once");
         }
     })
     .unwrap();
 }
 
-fn a_shard_under_cpu_hogs_neither_hangs_nor_lags(io: Io) {
+fn shard_stays_responsive_under_cpu_contention(io: Io) {
     let _alone = alone();
     let time = Duration::from_secs(seconds(6));
-    // A wall that is broken is broken every time; a machine that stands still once is not the shard's fault.
+    // Retry up to three times: a real bug fails every time, while a single stall of the machine
+    // does not.
     let mut bad = Vec::new();
     for _ in 0..3 {
         match under_cpu_hogs(io, time).judge(time) {
@@ -153,10 +156,11 @@ fn a_shard_under_cpu_hogs_neither_hangs_nor_lags(io: Io) {
             Err(told) => bad.push(told),
         }
     }
-    assert!(bad.is_empty(), "each time: {bad:#?}");
+    assert!(bad.is_empty(), "every attempt failed: {bad:#?}");
 }
 
-/// What two CPU hogs did to a shard that serves a client and writes, and to a plain thread beside it.
+/// Latency of a shard that serves a client and writes to disk, and of a control thread, while two
+/// threads spin on the CPU.
 struct Hogged {
     lag: LoopLag,
     replies: u64,
@@ -165,7 +169,8 @@ struct Hogged {
 }
 
 impl Hogged {
-    /// Where more than the two hogs compete for the machine, what a plain thread suffers counts.
+    /// Checks the shard's lag. The limits scale with the control thread's lag, in case other load
+    /// competes for the machine.
     fn judge(&self, time: Duration) -> Result<(), String> {
         let Hogged { lag, replies, control_p999, control_max } = self;
         let measured = lag.count >= time.as_millis() as u64 / 50;
@@ -222,7 +227,7 @@ fn under_cpu_hogs(io: Io, time: Duration) -> Hogged {
             round += 1;
         }
         stop.store(true, Ordering::Relaxed);
-        // The client's last request is still to be answered.
+        // Keep running until the client's last request has been served.
         world.sleep(Duration::from_millis(50)).await;
         println!("{round} writes");
         world.loop_lag()
@@ -241,7 +246,7 @@ fn under_cpu_hogs(io: Io, time: Duration) -> Hogged {
     Hogged { lag, replies, control_p999, control_max }
 }
 
-/// How late the kernel wakes a thread that only sleeps: p99.9 and the worst.
+/// Measures how late the kernel wakes a thread that only sleeps. Returns p99.9 and the maximum.
 fn plain_sleeper(stop: &AtomicBool) -> (Duration, Duration) {
     let (mut late, wait) = (Vec::new(), Duration::from_millis(5));
     while !stop.load(Ordering::Relaxed) {
@@ -258,7 +263,7 @@ fn cpu_time() -> Duration {
     Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
 }
 
-/// How often this thread went to sleep by itself.
+/// Number of voluntary context switches of this thread.
 fn sleeps() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/status").unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
@@ -281,16 +286,16 @@ fn an_idle_shard_sleeps(io: Io) {
     })
     .unwrap();
     println!("an idle shard's sleeps and CPU in 2 s each: {windows:?}");
-    // It sleeps once: nothing in it wakes it up. What neighbours on the machine add comes and goes;
-    // what the shard does itself is in every window.
+    // An idle shard sleeps once per window, because nothing wakes it. Use the minimum: noise from
+    // other processes varies, while the shard's own wake-ups would occur in every window.
     let sleeps = windows.iter().map(|window| window.0).min().unwrap();
     assert!(sleeps <= 2, "{windows:?}");
-    // A shard that polls uses all of the 2 s.
+    // A shard that busy-polled would use the full 2 s.
     let used = windows.iter().map(|window| window.1).min().unwrap();
     assert!(used < Duration::from_millis(10), "{windows:?}");
 }
 
-/// Bytes this process has in its heap.
+/// A global allocator that counts the bytes in use.
 struct Counting;
 
 static HEAP_BYTES: AtomicU64 = AtomicU64::new(0);
@@ -300,16 +305,19 @@ mod counting {
     use super::{Counting, HEAP_BYTES, Ordering};
     use std::alloc::{GlobalAlloc, Layout, System};
 
-    // SAFETY: forwards to the system's allocator.
+    // SAFETY: all calls are forwarded unchanged to the system allocator, which upholds the
+    // `GlobalAlloc` contract.
     unsafe impl GlobalAlloc for Counting {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
             HEAP_BYTES.fetch_add(layout.size() as u64, Ordering::Relaxed);
-            // SAFETY: the caller's duties are the system allocator's.
+            // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is the same
+            // for `System`.
             unsafe { System.alloc(layout) }
         }
         unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
             HEAP_BYTES.fetch_sub(layout.size() as u64, Ordering::Relaxed);
-            // SAFETY: as above.
+            // SAFETY: the caller guarantees that `pointer` came from this allocator, and thus from
+            // `System`, with this layout.
             unsafe { System.dealloc(pointer, layout) }
         }
     }
@@ -322,7 +330,7 @@ fn descriptors() -> usize {
     std::fs::read_dir("/proc/self/fd").unwrap().count()
 }
 
-fn connections_leave_nothing_behind(io: Io) {
+fn closed_connections_leak_no_memory_or_descriptors(io: Io) {
     let _alone = alone();
     let count = if seconds(0) >= 60 { 100_000 } else { 5_000 };
     block_on(io, |world| async move {
@@ -381,7 +389,7 @@ impl Drop for SmallDisk {
     }
 }
 
-fn a_write_that_does_not_fit_is_an_error_and_heals(io: Io) {
+fn write_to_full_disk_fails_until_space_is_freed(io: Io) {
     let _alone = alone();
     let Some(disk) = SmallDisk::new() else {
         println!("NOT RUN: mounting a 64 MiB file system needs root and a loop device");
@@ -391,7 +399,7 @@ fn a_write_that_does_not_fit_is_an_error_and_heals(io: Io) {
     block_on(io, |world| async move {
         let files = world.disk();
         let file = files.open(path.join("f"), WRITE).await.unwrap();
-        // Odd sizes, so that the last write fits in part.
+        // Use an odd size, so that the last write fits only partly.
         let bytes = 397 * BLOCK_BYTES;
         let chunk = world.chunk(bytes);
         chunk.push(&vec![7; bytes]).unwrap();
@@ -406,7 +414,7 @@ fn a_write_that_does_not_fit_is_an_error_and_heals(io: Io) {
         assert_eq!(error.kind(), ErrorKind::StorageFull, "{error}");
         assert!(position > 16 << 20, "{position}");
         let whole = file.read_at(position - bytes as u64, bytes).await.unwrap();
-        assert!(whole.iter().all(|&byte| byte == 7), "what was Ok is there");
+        assert!(whole.iter().all(|&byte| byte == 7), "acknowledged writes are readable");
         let other = files.open(path.join("g"), WRITE).await.unwrap();
         let full = other.allocate(32 << 20).await.unwrap_err();
         assert_eq!(full.kind(), ErrorKind::StorageFull, "{full}");
@@ -418,7 +426,7 @@ fn a_write_that_does_not_fit_is_an_error_and_heals(io: Io) {
     .unwrap();
 }
 
-fn a_short_write_is_no_success(io: Io) {
+fn short_write_is_reported_as_storage_full(io: Io) {
     let _alone = alone();
     let limit = |bytes: &str| {
         let pid = std::process::id().to_string();
@@ -430,17 +438,17 @@ fn a_short_write_is_no_success(io: Io) {
         let file = world.disk().open(directory.path().join("f"), SYNC).await.unwrap();
         let chunk = world.chunk(4 * BLOCK_BYTES);
         chunk.push(&[7; 4 * BLOCK_BYTES]).unwrap();
-        // The kernel writes up to the limit and says how much that was.
-        assert!(limit("8192"), "the soft limit of one's own process can be set");
+        // The kernel writes up to the file size limit and returns a short count.
+        assert!(limit("8192"), "prlimit failed");
         let outcome = file.write_chunk(&chunk, 0..4 * BLOCK_BYTES, 0).await;
         assert!(limit("unlimited"));
-        assert_eq!(file.len().await.unwrap(), 8192, "a short write is what this is about");
+        assert_eq!(file.len().await.unwrap(), 8192, "the write must have been short");
         outcome
     });
     assert_eq!(outcome.unwrap().unwrap_err().kind(), ErrorKind::StorageFull);
 }
 
-fn given_up_accepts_leak_no_sockets(io: Io) {
+fn cancelled_accepts_leak_no_sockets(io: Io) {
     let _alone = alone();
     block_on(io, |world| async move {
         let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
@@ -460,7 +468,7 @@ fn given_up_accepts_leak_no_sockets(io: Io) {
     .unwrap();
 }
 
-fn a_second_start_fails_loudly(io: Io) {
+fn second_claim_of_shared_port_fails(io: Io) {
     let _alone = alone();
     let claim = PortClaim::new(any_port()).unwrap();
     let addr = claim.addr();
@@ -477,8 +485,8 @@ fn a_second_start_fails_loudly(io: Io) {
     PortClaim::new(addr).unwrap();
 }
 
-/// Listens beside another shard; the first also connects, 50 times, and then stops both. Returns
-/// how many this one accepted.
+/// Listens on a port shared with another shard. Shard 0 also opens 50 connections and then stops
+/// both shards. Returns the number of connections that this shard accepted.
 async fn accept_until_stopped(
     context: ShardContext,
     addr: SocketAddr,
@@ -493,7 +501,7 @@ async fn accept_until_stopped(
         let (world, stop) = (context.world.clone(), context.stop.clone());
         context.world.spawn(TaskClass::Serve, async move {
             for _ in 0..50 {
-                // The end of the connection tells that it was accepted, and by whom is open.
+                // End of stream shows that one of the shards accepted the connection.
                 let (mut receiver, _sender) = world.connect(addr).await.unwrap().split();
                 assert_eq!(receiver.read(&mut [0]).await.unwrap(), 0);
             }
@@ -526,5 +534,5 @@ fn a_shard_that_panics_takes_the_others_with_it() {
         }
         context.world.stopping().await;
     });
-    assert!(outcome.is_err(), "a panic is not a clean end");
+    assert!(outcome.is_err(), "a panic must fail the run");
 }

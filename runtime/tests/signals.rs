@@ -1,5 +1,5 @@
-//! What concerns a whole process: SIGTERM and SIGINT stop every shard and the process goes on; a
-//! shard that cannot start fails the run.
+//! Process-wide tests: SIGTERM and SIGINT stop all shards without killing the process, and a shard
+//! that cannot start fails the run.
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -8,7 +8,7 @@ use runtime::{ShardsConfig, run_shards};
 
 fn main() {
     signals_stop_every_shard();
-    a_shard_that_cannot_start_fails_the_run();
+    shard_startup_failure_fails_the_run();
 }
 
 fn signals_stop_every_shard() {
@@ -29,14 +29,14 @@ fn signals_stop_every_shard() {
     println!("test signals_stop_every_shard ... ok");
 }
 
-fn a_shard_that_cannot_start_fails_the_run() {
+fn shard_startup_failure_fails_the_run() {
     let open = std::fs::read_dir("/proc/self/fd").unwrap().count();
-    // Enough files for the first executors, not for all.
+    // Allow enough descriptors for the first shards, but not for all.
     let (pid, limit) = (std::process::id().to_string(), format!("--nofile={}", open + 20));
     let limited = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
     assert!(limited.unwrap().success());
     let config = ShardsConfig { shards: 16, signals: false, ..ShardsConfig::default() };
     let outcome = run_shards(&config, |context| async move { context.world.stopping().await });
     assert!(outcome.is_err());
-    println!("test a_shard_that_cannot_start_fails_the_run ... ok");
+    println!("test shard_startup_failure_fails_the_run ... ok");
 }

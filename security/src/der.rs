@@ -1,4 +1,4 @@
-//! The little of ASN.1 that certificates' names and key stores need: elements one after the other, in DER.
+//! A minimal ASN.1 DER reader for certificate names and key stores.
 
 pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const OCTETS: u8 = 0x04;
@@ -6,20 +6,21 @@ pub(crate) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
 
-/// Takes an element of this type from the front and gives its contents.
+/// Consumes the next element and returns its contents, or `None` if it is malformed or its tag is
+/// not `tag`.
 pub(crate) fn take<'a>(from: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let (found, contents, rest) = element(from)?;
     *from = rest;
     (found == tag).then_some(contents)
 }
 
-/// The type and the contents of the element at the front, and what follows it.
+/// Parses the next element into its tag, its contents and the remaining input.
 pub(crate) fn element(from: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (tag, rest) = from.split_first()?;
     let (first, rest) = rest.split_first()?;
     let (length, rest) = match first {
         0..=0x7f => (usize::from(*first), rest),
-        // So many bytes of a number follow.
+        // Long form: the low bits give the number of length bytes.
         0x81..=0x83 => {
             let (length, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
             (length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest)

@@ -1,7 +1,8 @@
-//! Who is at the other end of a connection, and who may listen in: TLS over the runtime's connections, the names in
-//! certificates, and the mechanisms of SASL.
+//! Authentication and encryption: TLS over the runtime's connections, certificate names, and SASL
+//! mechanisms.
 //!
-//! Nothing here knows a broker or its cluster. Secrets are types that do not print themselves.
+//! This crate does not depend on the broker or the cluster. Secrets use types whose `Debug` output
+//! is redacted.
 
 pub mod base64;
 mod der;
@@ -16,7 +17,8 @@ pub mod stream;
 pub mod tls;
 pub mod token;
 
-/// The one provider of cryptography in this process; nothing here uses a default one.
+/// Returns the process's only crypto provider. This crate never relies on rustls's default
+/// provider.
 #[expect(
     deprecated,
     reason = "ring has no key exchange that withstands quantum computers; the other provider takes minutes to build"

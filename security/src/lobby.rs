@@ -1,6 +1,7 @@
-//! A bound on connections whose peers have not said yet who they are or what they want.
+//! Limits the number of connections that have not yet authenticated or sent a request.
 //!
-//! When it is reached the oldest goes, not the newest: honest peers are through in a moment, so silent ones cannot keep them out.
+//! At the limit the oldest connection is closed, not the newest. Legitimate peers finish quickly,
+//! so idle ones cannot lock them out.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,19 +10,19 @@ use std::rc::{Rc, Weak};
 
 use runtime::{Closer, Stream};
 
-/// See the module.
+/// Tracks pre-authentication connections and closes the oldest when the limit is reached.
 pub struct Lobby {
     most: usize,
     waiting: RefCell<VecDeque<Weak<Closer>>>,
 }
 
 impl Lobby {
-    /// With room for so many connections.
+    /// Creates a limiter for at most `limit` connections.
     pub fn new(most: usize) -> Self {
         Self { most, waiting: RefCell::default() }
     }
 
-    /// Counts a connection until what is returned is dropped.
+    /// Registers a connection, which counts against the limit until the returned handle is dropped.
     pub fn enter(&self, stream: &Stream) -> Rc<Closer> {
         let mut waiting = self.waiting.borrow_mut();
         waiting.retain(|it| it.strong_count() > 0);

@@ -1,8 +1,8 @@
-//! Who a certificate is for: its subject as Kafka writes it, and the rules that make a short name of it.
+//! Certificate subjects formatted as in Kafka, and the rules that map them to principal names.
 //!
-//! Kafka shows the name of RFC 2253 as Java prints it, so that rights which were given there fit here: the parts are read
-//! backwards, `CN`, `C`, `L`, `ST`, `O`, `OU`, `STREET`, `DC` and `UID` have their letters, any other kind its number and
-//! its value in hexadecimal digits.
+//! Kafka uses Java's RFC 2253 format, and matching it lets existing Kafka ACLs work unchanged. The
+//! RDNs appear in reverse order. `CN`, `C`, `L`, `ST`, `O`, `OU`, `STREET`, `DC` and `UID` use
+//! their keywords; any other attribute is shown as its OID and a hexadecimal value.
 
 use rustls::pki_types::CertificateDer;
 
@@ -12,7 +12,7 @@ use crate::der::{OBJECT_IDENTIFIER, SEQUENCE, SET, element, take};
 
 mod rules;
 
-/// The kinds that have letters, by the bytes of their object identifiers.
+/// The attribute types that have keywords, by encoded object identifier.
 const KEYWORDS: &[(&[u8], &str)] = &[
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
@@ -32,13 +32,14 @@ const IA5: u8 = 0x16;
 const UNIVERSAL: u8 = 0x1c;
 const BMP: u8 = 0x1e;
 
-/// The subject of a certificate, such as `CN=alice,OU=billing`; nothing if it cannot be read.
+/// Returns a certificate's subject, such as `CN=alice,OU=billing`, or `None` if it cannot be
+/// parsed.
 pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     distinguished_name(certificate.subject())
 }
 
-/// The name in the contents of an X.501 `Name`; nothing if it is none.
+/// Formats the DER contents of an X.501 `Name` as in RFC 2253. Returns `None` if it is malformed.
 pub fn distinguished_name(mut name: &[u8]) -> Option<String> {
     let mut parts = Vec::new();
     while !name.is_empty() {
@@ -68,7 +69,7 @@ fn attribute(kind: &[u8], value: &[u8]) -> Option<String> {
     })
 }
 
-/// The text that the contents of a string type say.
+/// Decodes the contents of an ASN.1 string type.
 fn text(tag: u8, contents: &[u8]) -> Option<String> {
     match tag {
         UTF8 | PRINTABLE | IA5 => Some(String::from_utf8_lossy(contents).into_owned()),
@@ -86,7 +87,7 @@ fn text(tag: u8, contents: &[u8]) -> Option<String> {
     }
 }
 
-/// Escapes as Java does: what has a meaning in names, and blanks at the beginning and at the end.
+/// Escapes special characters and leading and trailing whitespace, as Java does.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -114,7 +115,7 @@ fn escape(text: &str) -> String {
     whole
 }
 
-/// An object identifier in numbers.
+/// Formats an object identifier in dotted-decimal notation.
 fn dotted(kind: &[u8]) -> Option<String> {
     let mut numbers = Vec::new();
     let mut number: u64 = 0;
@@ -138,7 +139,7 @@ fn dotted(kind: &[u8]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// One part of a name with one value.
+    /// Encodes an RDN with a single attribute.
     fn part(kind: &[u8], tag: u8, text: &[u8]) -> Vec<u8> {
         let wrap = |tag: u8, contents: &[u8]| {
             let mut out = vec![tag, u8::try_from(contents.len()).unwrap()];
@@ -160,7 +161,7 @@ mod tests {
         let printed = distinguished_name(&name.concat());
         assert_eq!(printed.as_deref(), Some("CN=\u{e4} a\\ ,OU=b,O=Big\\, Co,C=DE"));
 
-        // An address has no letters in RFC 2253.
+        // RFC 2253 has no keyword for email addresses.
         let mail = part(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], IA5, b"a@b");
         let printed = distinguished_name(&mail);
         assert_eq!(printed.as_deref(), Some("1.2.840.113549.1.9.1=#1603614062"));

@@ -1,7 +1,7 @@
-//! Which brokers and coordinators a member's certificate is for.
+//! The broker and coordinator ids that an inter-broker certificate is valid for.
 //!
-//! They stand among its subject alternative names, as `broker-1.corelog-member`. A certificate that names none is for any: a set of
-//! pods, say, shares one.
+//! They are listed as subject alternative names, such as `broker-1.corelog-member`. A certificate
+//! without such names is valid for any node, so that a set of pods can share one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,17 +10,17 @@ use rustls::pki_types::CertificateDer;
 
 use crate::tls::MEMBER;
 
-/// A broker or a coordinator, by its id. Written `broker-1`, `coordinator-1`.
+/// A broker or coordinator id, written as `broker-1` or `coordinator-1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Node {
-    /// What Kafka calls `node.id`.
+    /// A broker, by its `node.id`.
     Broker(i32),
-    /// The number it is started with.
+    /// A coordinator, by its configured id.
     Coordinator(u32),
 }
 
 impl Node {
-    /// How a certificate names it.
+    /// Returns the DNS name that identifies this node in a certificate.
     pub fn dns_name(self) -> String {
         format!("{self}.{MEMBER}")
     }
@@ -48,12 +48,13 @@ impl FromStr for Node {
     }
 }
 
-/// As whom somebody may speak. By default as anybody.
+/// The node ids that a peer may claim. The default allows any.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Nodes(Option<Vec<Node>>);
 
 impl Nodes {
-    /// What a certificate says. A name below [`MEMBER`] that is not understood binds it, too, and allows nothing.
+    /// Reads the allowed nodes from a certificate. An unrecognized name under [`MEMBER`] also
+    /// restricts the certificate but allows no node.
     pub fn of(certificate: Option<&CertificateDer<'_>>) -> Self {
         let Some(certificate) = certificate else { return Self::default() };
         match webpki::EndEntityCert::try_from(certificate) {
@@ -69,18 +70,18 @@ impl Nodes {
         Self((!nodes.is_empty()).then(|| nodes.into_iter().flatten().collect()))
     }
 
-    /// Whether its holder may speak as `node`.
+    /// Checks that the peer may act as `node`.
     ///
     /// # Errors
-    /// Why not, in one line.
+    /// Fails with a one-line message if the certificate names only other nodes.
     pub fn check(&self, node: Node) -> Result<(), String> {
         self.check_any(&node, |named| *named == node)
     }
 
-    /// Whether its holder may speak as a coordinator at all.
+    /// Checks that the peer may act as some coordinator.
     ///
     /// # Errors
-    /// Why not, in one line.
+    /// Fails with a one-line message if the certificate is restricted and names no coordinator.
     pub fn check_coordinator(&self) -> Result<(), String> {
         self.check_any(&"a coordinator", |named| matches!(named, Node::Coordinator(_)))
     }

@@ -1,11 +1,12 @@
-//! PLAIN (RFC 4616): a user tells his name and his password.
+//! SASL PLAIN (RFC 4616): the client sends a user name and password.
 
 use crate::secret::Secret;
 
-/// The longest message of a login.
+/// The maximum size of a SASL message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
-/// The name and the password in a client's message; nothing if it is none, or if it wants to be somebody else.
+/// Parses the user name and password from a client's message. Returns `None` if it is malformed or
+/// its authorization id differs from the user name.
 pub fn parse(message: &[u8]) -> Option<(String, Secret)> {
     if message.len() > MESSAGE_BYTES_MAX {
         return None;

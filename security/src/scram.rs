@@ -1,7 +1,8 @@
-//! SCRAM (RFC 5802, RFC 7677): a user proves that he knows his password without telling it, and the broker that it knows him.
+//! SCRAM (RFC 5802, RFC 7677): the client proves knowledge of its password without sending it, and
+//! the server proves that it has the credential.
 //!
-//! What happens is the same for a user who does not exist, up to the last word: he gets a salt that is made up, always the
-//! same one, and his proof is compared with nothing.
+//! To prevent user enumeration, an unknown user gets the same exchange, with a deterministic fake
+//! salt, and fails only at the last step.
 
 use std::num::NonZeroU32;
 
@@ -13,26 +14,26 @@ use subtle::ConstantTimeEq;
 use crate::base64;
 use crate::secret::Secret;
 
-/// How often passwords are hashed unless somebody says otherwise, as in Kafka's tools.
+/// The default PBKDF2 iteration count, as in Kafka's tools.
 pub const ITERATIONS: i32 = 4096;
-/// A server that asks for more only wants to keep the client busy.
+/// The highest iteration count that the client accepts, so that a server cannot exhaust its CPU.
 const ITERATIONS_MAX: i32 = 1_000_000;
-/// The longest message of a login.
+/// The maximum size of a SASL message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
-/// The letters of salts, as Kafka's tools make them: nobody can tell whose salt it is by its looks.
+/// The salt alphabet of Kafka's tools, so that real and fake salts are indistinguishable.
 const SALT_LETTERS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const SALT_BYTES: usize = 25;
 
-/// Why a login by SCRAM came to nothing.
+/// Why SCRAM authentication failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    /// It does not keep to the mechanism.
+    /// The message does not follow the SCRAM syntax or exchange.
     #[error("malformed SCRAM message from the client")]
     Malformed,
-    /// It wants what is not offered, such as a binding to TLS.
-    #[error("the client asks for an extension of SCRAM that is not offered")]
+    /// The client requested an unsupported feature, such as channel binding.
+    #[error("the client requested an unsupported SCRAM extension")]
     Unsupported,
-    /// The user does not exist or the password is another one.
+    /// The user does not exist or the password is wrong.
     #[error("wrong credentials")]
     Wrong,
 }
@@ -56,12 +57,12 @@ fn hash(mechanism: ScramMechanism, message: &[u8]) -> Vec<u8> {
     digest::digest(algorithm, message).as_ref().to_vec()
 }
 
-/// Compares two keys, in a time that does not tell where they differ.
+/// Compares two keys in constant time.
 fn are_equal(one: &[u8], other: &[u8]) -> bool {
     one.ct_eq(other).into()
 }
 
-/// Hashes a password, which takes milliseconds.
+/// Computes `SaltedPassword` with PBKDF2. Takes milliseconds of CPU time.
 pub fn salted(
     mechanism: ScramMechanism,
     password: &Secret,
@@ -79,7 +80,8 @@ pub fn salted(
     out
 }
 
-/// What is kept of a password that was hashed. One cannot log in with it.
+/// Derives the stored credential from a salted password. The credential alone cannot be used to
+/// authenticate.
 pub fn credential(
     mechanism: ScramMechanism,
     salted: &[u8],
@@ -94,14 +96,14 @@ pub fn credential(
     }
 }
 
-/// Random bytes.
+/// Returns `N` cryptographically secure random bytes.
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).expect("the kernel has random bytes");
     bytes
 }
 
-/// A salt that nobody has had.
+/// Generates a random salt.
 pub fn new_salt() -> Vec<u8> {
     salt_of(&random::<SALT_BYTES>())
 }
@@ -110,14 +112,15 @@ fn salt_of(bytes: &[u8]) -> Vec<u8> {
     bytes.iter().take(SALT_BYTES).map(|it| SALT_LETTERS[usize::from(*it) % 36]).collect()
 }
 
-/// What a user who does not exist seems to have: the same each time, and on every broker of the cluster.
+/// Returns the fake credential of an unknown user. It is the same on every call and on every broker
+/// of the cluster.
 pub fn decoy(mechanism: ScramMechanism, decoy_key: &[u8], user: &str) -> ScramCredential {
     let seed =
         mac(ScramMechanism::Sha256, decoy_key, format!("{}/{user}", mechanism.name()).as_bytes());
     credential(mechanism, &seed, &salt_of(&seed), ITERATIONS)
 }
 
-/// Whether this is the password behind the credential; takes as long as hashing it.
+/// Checks a plaintext password against a credential. Costs one PBKDF2 computation.
 pub fn has_password(
     mechanism: ScramMechanism,
     credential: &ScramCredential,
@@ -128,26 +131,28 @@ pub fn has_password(
     are_equal(&stored_key, &credential.stored_key)
 }
 
-/// The broker's side of a login after the client's first message.
+/// The server side of a SCRAM exchange, after the client's first message.
 pub struct Server {
     mechanism: ScramMechanism,
     user: String,
     credential: ScramCredential,
     exists: bool,
-    /// What came before the client's name, which it must repeat.
+    /// The GS2 header, which the client must repeat in its final message.
     header: String,
-    /// The client's nonce and ours behind it, and where ours begins.
+    /// The client nonce followed by the server nonce, and the position where the server nonce
+    /// starts.
     nonce: String,
     own_nonce_at: usize,
-    /// Both first messages, as they are signed.
+    /// The first messages of client and server, which form the start of the signed `AuthMessage`.
     said: String,
 }
 
 impl Server {
-    /// Reads a client's first message and gives the answer to it. `find` looks for a user's credential.
+    /// Processes the client's first message and returns the server's first message. `find` looks up
+    /// a user's credential.
     ///
     /// # Errors
-    /// The message is none, or asks for what is not offered.
+    /// Fails if the message is malformed or requests an unsupported extension.
     pub fn begin(
         mechanism: ScramMechanism,
         message: &[u8],
@@ -198,20 +203,21 @@ impl Server {
         ))
     }
 
-    /// The name that the client gave.
+    /// Returns the user name that the client sent.
     pub fn user(&self) -> &str {
         &self.user
     }
 
-    /// What its proof is compared with.
+    /// Returns the credential against which the client's proof is verified.
     pub fn credential(&self) -> &ScramCredential {
         &self.credential
     }
 
-    /// Reads the client's proof; gives the broker's own.
+    /// Verifies the client's proof and returns the server's final message.
     ///
     /// # Errors
-    /// [`ScramError::Wrong`] whether the user exists or not.
+    /// [`ScramError::InvalidCredentials`] if the proof is wrong or the user does not exist;
+    /// [`ScramError::Malformed`] if the message is invalid.
     pub fn finish(self, message: &[u8]) -> Result<String, ScramError> {
         let message = text(message)?;
         let (unsigned, proof) = message.rsplit_once(",p=").ok_or(ScramError::Malformed)?;
@@ -220,7 +226,8 @@ impl Server {
         let mut next = |name: &str| attributes.next().and_then(|it| it.strip_prefix(name));
         let header = next("c=").and_then(base64::decode).ok_or(ScramError::Malformed)?;
         let nonce = next("r=").ok_or(ScramError::Malformed)?;
-        // librdkafka before 2.6.1, which distributions ship for years to come, says its own nonce twice. The proof covers ours either way.
+        // librdkafka before 2.6.1, which distributions will ship for years, sends its nonce twice.
+        // The proof covers the server nonce either way.
         let before = nonce.strip_suffix(&self.nonce).ok_or(ScramError::Malformed)?;
         let is_known = before.is_empty() || before == &self.nonce[..self.own_nonce_at];
         if header != self.header.as_bytes() || !is_known {
@@ -242,17 +249,17 @@ impl Server {
     }
 }
 
-/// The client's side of a login.
+/// The client side of a SCRAM exchange.
 pub struct Client {
     mechanism: ScramMechanism,
     password: Secret,
-    /// The first message without its header.
+    /// The client's first message without the GS2 header.
     bare: String,
     nonce: String,
 }
 
 impl Client {
-    /// The first message.
+    /// Starts an exchange and returns the client's first message.
     pub fn begin(mechanism: ScramMechanism, user: &str, password: &Secret) -> (Self, String) {
         let nonce = base64::encode(&random::<24>());
         let name = user.replace('=', "=3D").replace(',', "=2C");
@@ -261,10 +268,12 @@ impl Client {
         (Self { mechanism, password: password.clone(), bare, nonce }, first)
     }
 
-    /// The proof, and what the server must answer to show that it knows the user, too.
+    /// Processes the server's first message. Returns the client's final message and the final
+    /// message expected from the server.
     ///
     /// # Errors
-    /// The server's message is none.
+    /// Fails if the message is malformed, does not extend the client nonce, or has an iteration
+    /// count out of range.
     pub fn prove(self, message: &[u8]) -> Result<(String, String), ScramError> {
         let first = text(message)?;
         let mut attributes = first.split(',');
@@ -310,7 +319,7 @@ fn check_extension(extension: &str) -> Result<(), ScramError> {
     Ok(())
 }
 
-/// A name with its commas and equals signs.
+/// Decodes the `=2C` and `=3D` escapes in a user name.
 fn name_of(escaped: &str) -> Option<String> {
     let mut parts = escaped.split('=');
     let mut name = parts.next()?.to_owned();
@@ -385,7 +394,7 @@ mod tests {
         let (server, first) = begin(FIRST, None).unwrap();
         assert_eq!(server.finish(LAST.as_bytes()), Err(ScramError::Wrong));
         let (_, second) = begin(FIRST, None).unwrap();
-        assert_eq!(first, second, "the salt that is made up stays the same");
+        assert_eq!(first, second, "the fake salt is stable");
         assert!(first.ends_with(",i=4096"));
     }
 

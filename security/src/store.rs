@@ -1,8 +1,10 @@
-//! Key stores in PKCS#12 (RFC 7292), as Java's `keytool` and `openssl pkcs12 -export` write them today: a private key and
-//! certificates, encrypted by AES with a key that PBKDF2 makes of a password (PBES2, RFC 8018).
+//! Reads PKCS#12 key stores (RFC 7292) as written by current `keytool` and
+//! `openssl pkcs12 -export`: a private key and certificates, encrypted with AES under a PBKDF2 key
+//! (PBES2, RFC 8018).
 //!
-//! The older ways to encrypt them, by RC2 and Triple DES, are refused: they can be guessed. The store's own checksum is not
-//! looked at. Who could change the file could write another one, and a key that fits its certificate is whole.
+//! The legacy RC2 and Triple DES schemes are rejected as weak. The store's MAC is not verified: an
+//! attacker who can modify the file can also replace it, and a key that matches its certificate is
+//! intact.
 
 use std::num::NonZeroU32;
 
@@ -16,16 +18,17 @@ use rustls::sign::CertifiedKey;
 use crate::der::{self, INTEGER, OBJECT_IDENTIFIER, OCTETS, SEQUENCE, SET, element};
 use crate::provider;
 
-/// Java writes 10,000 and OpenSSL 2,048: a hundred times more takes a second.
+/// The maximum PBKDF2 iteration count, which takes about a second. Java uses 10,000 and OpenSSL
+/// 2,048.
 const ITERATIONS_MAX: u32 = 1_000_000;
-/// The longest key of any cipher here.
+/// The longest key of any supported cipher, in bytes.
 const KEY_BYTES_MAX: usize = 32;
 
-/// What belongs to a structure and has no type of its own there: the first such part, with elements in it or without.
+/// The ASN.1 context-specific tag `[0]`, in constructed and in primitive form.
 const WRAPPED: u8 = 0xa0;
 const IN_PLACE: u8 = 0x80;
 
-/// The object identifiers of all that stands in such a store, as bytes.
+/// The encoded object identifiers used in a key store.
 mod kind {
     pub(super) const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
     pub(super) const ENCRYPTED_DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 6];
@@ -42,39 +45,41 @@ mod kind {
     pub(super) const AES_256: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1, 42];
 }
 
-/// A certificate, behind it those that lead to an authority, and its private key.
+/// A certificate chain, leaf first, and the leaf's private key.
 pub type Contents = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Why a store cannot be used.
+/// Why a key store cannot be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// It is none, or has parts that nobody writes.
+    /// The file is not PKCS#12 or has an unexpected structure.
     #[error("it is not a key store in PKCS#12")]
     Malformed,
-    /// It is encrypted in a way that is not trusted any more.
+    /// The store uses a legacy or unsupported encryption scheme.
     #[error(
         "it is not encrypted by AES and PBKDF2: `keytool -importkeystore` or `openssl pkcs12 -export` in a current version can convert it"
     )]
     Cipher,
-    /// What comes of decrypting it makes no sense.
+    /// Decryption produced invalid data.
     #[error("the password is wrong, or the store is damaged")]
     Password,
-    /// There is no key in it, or none that fits a certificate.
+    /// The store has no private key that matches a certificate.
     #[error("there is no private key with its certificate in it")]
     Keyless,
 }
 
-/// What was found in the parts of a store.
+/// The keys and certificates collected from a store.
 #[derive(Default)]
 struct Found {
     keys: Vec<PrivateKeyDer<'static>>,
     certificates: Vec<CertificateDer<'static>>,
 }
 
-/// Opens a store. Of several keys the first counts that has a certificate there.
+/// Opens a key store and returns the first private key that has a matching certificate, with the
+/// chain.
 ///
 /// # Errors
-/// Why it cannot be used.
+/// Fails if the store is malformed, uses an unsupported cipher, has no usable key, or the password
+/// is wrong.
 pub fn open(mut store: &[u8], password: &str) -> Result<Contents, StoreError> {
     let mut store = take(&mut store, SEQUENCE)?;
     take(&mut store, INTEGER)?;
@@ -98,7 +103,7 @@ pub fn open(mut store: &[u8], password: &str) -> Result<Contents, StoreError> {
             take(&mut sealed, OBJECT_IDENTIFIER)?;
             let by = take(&mut sealed, SEQUENCE)?;
             let plain = decrypt(by, take(&mut sealed, IN_PLACE)?, password)?;
-            // Only a password that is wrong makes this of it, and then seldom.
+            // Malformed plaintext means a wrong password that happened to yield valid padding.
             found.read(&plain, password).map_err(|error| match error {
                 StoreError::Malformed => StoreError::Password,
                 error => error,
@@ -113,14 +118,14 @@ fn take<'a>(from: &mut &'a [u8], tag: u8) -> Result<&'a [u8], StoreError> {
 }
 
 impl Found {
-    /// Reads one part: keys and certificates, and what else somebody keeps there.
+    /// Collects the keys and certificates of one `SafeContents`, ignoring other bag types.
     fn read(&mut self, mut part: &[u8], password: &str) -> Result<(), StoreError> {
         let mut items = take(&mut part, SEQUENCE)?;
         while !items.is_empty() {
             let mut item = take(&mut items, SEQUENCE)?;
             let kind = take(&mut item, OBJECT_IDENTIFIER)?;
             let mut value = take(&mut item, WRAPPED)?;
-            // Names and numbers that people and programs find it by.
+            // Skip the bag attributes, such as the friendly name and key id.
             if !item.is_empty() {
                 take(&mut item, SET)?;
             }
@@ -145,7 +150,8 @@ impl Found {
         self.keys.push(PrivatePkcs8KeyDer::from(key).into());
     }
 
-    /// The first key with its certificate, and behind that the others in their order.
+    /// Returns the first key that matches a certificate. That certificate comes first, followed by
+    /// the others in order.
     fn fitting(mut self) -> Result<Contents, StoreError> {
         let provider = provider();
         for key in self.keys {
@@ -166,7 +172,7 @@ impl Found {
     }
 }
 
-/// Decrypts by what the store says of how it was encrypted.
+/// Decrypts `sealed` with the scheme described by the `algorithm` identifier.
 fn decrypt(mut by: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
     if take(&mut by, OBJECT_IDENTIFIER)? != kind::PBES2 {
         return Err(StoreError::Cipher);
@@ -180,7 +186,7 @@ fn decrypt(mut by: &[u8], sealed: &[u8], password: &str) -> Result<Vec<u8>, Stor
     let mut derived = take(&mut derived, SEQUENCE)?;
     let salt = take(&mut derived, OCTETS)?;
     let iterations = number(take(&mut derived, INTEGER)?).ok_or(StoreError::Malformed)?;
-    // The length of the key: the cipher says that, too.
+    // Skip the optional key length, which the cipher also determines.
     if matches!(element(derived), Some((INTEGER, ..))) {
         take(&mut derived, INTEGER)?;
     }
@@ -222,7 +228,7 @@ fn unseal<C: BlockDecryptMut + KeyIvInit>(
     Some(plain)
 }
 
-/// How often something is repeated.
+/// Parses an iteration count; `None` if it is zero or too large.
 fn number(bytes: &[u8]) -> Option<NonZeroU32> {
     let number =
         bytes.iter().try_fold(0_u32, |sum, byte| Some(sum.checked_mul(256)? + u32::from(*byte)));

@@ -1,4 +1,4 @@
-//! A connection that may be encrypted: whoever reads and writes does not see the difference.
+//! The two halves of a connection, with the same interface for plaintext and TLS.
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -9,25 +9,25 @@ use crate::tls;
 
 /// The reading half.
 pub enum Receiver {
-    /// Bytes as they come.
+    /// A plaintext connection.
     Plain(runtime::Receiver),
-    /// Bytes inside TLS.
+    /// A TLS connection.
     Tls(Box<tls::Receiver>),
 }
 
 /// The writing half.
 pub enum Sender {
-    /// Bytes as they are.
+    /// A plaintext connection.
     Plain(runtime::Sender),
-    /// Bytes inside TLS.
+    /// A TLS connection.
     Tls(Box<tls::Sender>),
 }
 
 impl Receiver {
-    /// As [`runtime::Receiver::read`].
+    /// Like [`runtime::Receiver::read`].
     ///
     /// # Errors
-    /// The connection is lost, or what came is not what the peer has encrypted.
+    /// Fails if the connection is lost or a TLS record is invalid.
     #[inline]
     pub async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
@@ -36,7 +36,7 @@ impl Receiver {
         }
     }
 
-    /// As [`runtime::Receiver::expect`], for bytes before they are encrypted.
+    /// Like [`runtime::Receiver::expect`]; `bytes` counts plaintext.
     #[inline]
     pub fn expect(&mut self, bytes: usize) {
         match self {
@@ -45,7 +45,7 @@ impl Receiver {
         }
     }
 
-    /// As [`runtime::Receiver::read_buf`].
+    /// Like [`runtime::Receiver::read_buf`].
     ///
     /// # Errors
     /// As for [`Receiver::read`].
@@ -59,10 +59,10 @@ impl Receiver {
 }
 
 impl Sender {
-    /// As [`runtime::Sender::send`].
+    /// Like [`runtime::Sender::send`].
     ///
     /// # Errors
-    /// The connection is lost.
+    /// Fails if the connection is lost.
     #[inline]
     pub async fn send(&mut self, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         match self {
@@ -71,7 +71,7 @@ impl Sender {
         }
     }
 
-    /// Ends the connection. Inside TLS the peer is told first that this is the end, unless it does not read any more.
+    /// Closes the connection. With TLS, first sends `close_notify` if that does not block.
     pub async fn end(&mut self) {
         match self {
             Self::Plain(sender) => sender.shutdown(Shutdown::Both),
@@ -79,7 +79,7 @@ impl Sender {
         }
     }
 
-    /// As [`runtime::Sender::reset`].
+    /// Like [`runtime::Sender::reset`].
     pub fn reset(&self) {
         match self {
             Self::Plain(sender) => sender.reset(),

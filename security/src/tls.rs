@@ -21,40 +21,41 @@ pub use files::{
 pub use halves::{Receiver, Sender};
 use session::{Connection, Progress, Session, Write};
 
-/// More than any handshake needs to have in hand at once: a chain of certificates.
+/// The limit on buffered handshake data in bytes; ample for a certificate chain.
 const HANDSHAKE_BYTES_MAX: usize = 128 * 1024;
-/// What is received at a time while the handshake lasts.
+/// The read size during the handshake, in bytes.
 const HANDSHAKE_READ_BYTES: usize = 4 * 1024;
 
-/// Why a handshake came to nothing.
+/// Why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
     /// The connection was lost or closed.
     #[error("the connection was lost: {0}")]
     Lost(#[from] io::Error),
-    /// What the peer sent cannot lead to a connection, such as a certificate that nobody has signed.
+    /// rustls rejected the peer's messages, for example because of an untrusted certificate.
     #[error(transparent)]
     Refused(#[from] rustls::Error),
-    /// It sent far more than a handshake takes.
+    /// The peer sent more data than a handshake needs.
     #[error("the handshake is too long")]
     TooLong,
 }
 
 /// A connection whose handshake is complete.
 pub struct Accepted {
-    /// Reads what the peer encrypts.
+    /// The half that decrypts incoming data.
     pub receiver: Receiver,
-    /// Encrypts what is sent.
+    /// The sending half of a TLS connection.
     pub sender: Sender,
-    /// The peer's own certificate, if it showed one; whoever signed it is trusted.
+    /// The peer's verified leaf certificate, if it presented one.
     pub certificate: Option<CertificateDer<'static>>,
 }
 
-/// Serves one handshake. Its computations take a unit of `turns` until the shard has done other things, so that many
-/// handshakes at a time hold those who are connected up no more than a few.
+/// Performs the server side of a handshake. Each step holds a permit of `turns` until the shard has
+/// run other tasks, which bounds the delay that concurrent handshakes cause for established
+/// connections.
 ///
 /// # Errors
-/// The peer is gone or does not do what it must; if possible it was told.
+/// Fails if the connection is lost or the peer violates the protocol. An alert is sent if possible.
 pub async fn accept(
     world: &World,
     stream: Stream,
@@ -65,10 +66,10 @@ pub async fn accept(
     complete(world, stream, Connection::Server(connection), turns).await
 }
 
-/// Connects to a server that must prove that it is `host`.
+/// Performs the client side of a handshake, verifying the server's certificate for `host`.
 ///
 /// # Errors
-/// The server is gone, or is not the one that is meant.
+/// Fails if the connection is lost or the server cannot be verified.
 pub async fn connect(
     world: &World,
     stream: Stream,

@@ -1,5 +1,5 @@
-//! OAUTHBEARER (RFC 7628): a user shows a token that somebody else has signed, and the keys that such signatures are
-//! checked by (RFC 7515, 7517, 7519).
+//! SASL OAUTHBEARER (RFC 7628): validation of signed JWTs against a JSON Web Key Set (RFC 7515,
+//! 7517, 7519).
 
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
@@ -7,29 +7,30 @@ use serde_json::Value;
 use crate::base64;
 use crate::secret::Secret;
 
-/// The longest message of a login.
+/// The maximum size of a SASL message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
-/// The most keys that are taken from one set.
+/// The maximum number of keys read from one key set.
 const KEYS_MAX: usize = 1024;
-/// What a client that showed a wrong token must say before it is refused.
+/// The client's acknowledgement of the error challenge, after which authentication fails (RFC
+/// 7628).
 pub const AFTER_REFUSAL: &[u8] = &[1];
-/// How a wrong token is answered at first.
+/// The error challenge that the server sends for an invalid token.
 pub const REFUSAL: &[u8] = br#"{"status":"invalid_token"}"#;
 
-/// Whom a token must come from and whom it must be for.
+/// The claims that a valid token must have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expected {
-    /// The `iss` claim, if it matters.
+    /// The required `iss` claim; `None` accepts any issuer.
     pub issuer: Option<String>,
-    /// One of these must be among the `aud` claims; any will do if there are none.
+    /// The accepted audiences. The `aud` claim must include one of them, unless this list is empty.
     pub audience: Vec<String>,
     /// The claim that names the user.
     pub subject_claim: String,
-    /// By how much clocks may differ, in seconds.
+    /// The allowed clock skew, in seconds.
     pub skew_s: i64,
 }
 
-/// Public keys by which tokens are checked.
+/// The public keys used to verify token signatures.
 #[derive(Debug, Default)]
 pub struct KeySet(Vec<Key>);
 
@@ -46,36 +47,37 @@ enum Material {
     P384(Vec<u8>),
 }
 
-/// Why a token is not believed.
+/// Why a token was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is no signed token.
+    /// The token is not a well-formed signed JWT.
     #[error("this is not a signed token")]
     Malformed,
-    /// It is signed in a way that is not trusted, such as not at all.
+    /// The signature algorithm is not supported; this includes `none`.
     #[error("the algorithm {0:?} is not trusted")]
     Algorithm(String),
-    /// Nobody knows the key, or the signature is not by it.
+    /// The key is unknown or the signature does not verify.
     #[error("it is not signed by a key that is known")]
     Signature,
-    /// A claim is missing or another one than is expected.
+    /// The named claim is missing or has an unexpected value.
     #[error("its claim {0:?} does not match")]
     Claim(String),
-    /// It is too old, or too young.
+    /// The token has expired or is not yet valid.
     #[error("it has expired or is not yet valid")]
     Time,
 }
 
-/// Who shows a token that is believed, and until when.
+/// The user and expiry time of a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
     /// The user's name.
     pub user: String,
-    /// Milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: i64,
 }
 
-/// The token in a client's first message; nothing if there is none.
+/// Extracts the bearer token from a client's first message. Returns `None` if the message is
+/// malformed.
 pub fn parse(message: &[u8]) -> Option<Secret> {
     if message.len() > MESSAGE_BYTES_MAX {
         return None;
@@ -94,10 +96,10 @@ pub fn parse(message: &[u8]) -> Option<Secret> {
 }
 
 impl KeySet {
-    /// Reads a JSON Web Key Set. Keys of kinds that are not known, and those for encryption, are passed over.
+    /// Parses a JSON Web Key Set, skipping encryption keys and unsupported key types.
     ///
     /// # Errors
-    /// It is none, or has no key that could be used.
+    /// Fails if `text` is not a key set or has no usable key.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let set: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
         let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no list `keys`")?;
@@ -105,27 +107,28 @@ impl KeySet {
         if keys.is_empty() { Err("no key in it can be used".to_owned()) } else { Ok(Self(keys)) }
     }
 
-    /// How many there are.
+    /// Returns the number of keys.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no token will be believed.
+    /// Whether the set has no keys, in which case every token is rejected.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a token names a key that is not here: a newer set may have it.
+    /// Whether the token's `kid` is missing from this set. A refreshed set may have it.
     pub fn lacks_key_of(&self, token: &Secret) -> bool {
         let header = token.reveal().split('.').next().and_then(json);
         let named = header.as_ref().and_then(|it| it.get("kid")?.as_str());
         named.is_some_and(|id| !self.0.iter().any(|key| key.id.as_deref() == Some(id)))
     }
 
-    /// Checks a token's signature, its times and its claims.
+    /// Validates a token's signature, validity period and claims. `now_ms` is in milliseconds since
+    /// the Unix epoch.
     ///
     /// # Errors
-    /// The first thing that is wrong with it.
+    /// Returns the first failed check; see [`TokenError`].
     pub fn check(
         &self,
         token: &Secret,
@@ -138,7 +141,7 @@ impl KeySet {
         let signature = base64::decode_url(signature).ok_or(TokenError::Malformed)?;
         let header = json(header).ok_or(TokenError::Malformed)?;
         let algorithm = header.get("alg").and_then(Value::as_str).ok_or(TokenError::Malformed)?;
-        // An extension that must be understood is not.
+        // No critical extensions are supported, so a token with `crit` must be rejected.
         if header.get("crit").is_some() {
             return Err(TokenError::Malformed);
         }
@@ -155,7 +158,7 @@ impl KeySet {
     }
 }
 
-/// A part of a token.
+/// Decodes a Base64url-encoded JSON segment of a token.
 fn json(part: &str) -> Option<Value> {
     serde_json::from_slice(&base64::decode_url(part)?).ok()
 }

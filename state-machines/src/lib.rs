@@ -32,11 +32,11 @@ use runtime::Nanos;
 
 pub use records::{Key, Records, TOPIC_ID_HEADER};
 
-/// What time it is on a shard.
+/// The current time on a shard, on both the monotonic clock and the wall clock.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
-    /// For timeouts.
+    /// Monotonic time, used for timeouts.
     pub at: Nanos,
-    /// For records: milliseconds since 1970.
+    /// Milliseconds since the Unix epoch, used for timestamps in records.
     pub wall_ms: i64,
 }

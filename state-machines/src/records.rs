@@ -8,12 +8,12 @@ use protocol::wire::EncodeError;
 /// a field for it only from version 4 on, which lag monitors such as Burrow cannot read.
 pub const TOPIC_ID_HEADER: &[u8] = b"topic.id";
 
-/// The key of a record: what it is about.
+/// The key of a record in an internal topic.
 pub trait Key {
-    /// Writes its bytes.
+    /// Appends the encoded key to `into`.
     ///
     /// # Errors
-    /// A name is longer than a record can carry.
+    /// A string in the key is too long for the record format.
     fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError>;
 }
 
@@ -23,21 +23,21 @@ impl Key for GroupKey<'_> {
     }
 }
 
-/// Records that belong together, in one batch.
+/// Records that must be written atomically, in the same batch.
 #[derive(Debug, Default)]
 pub struct Records {
     bytes: Vec<u8>,
-    /// Where each key ends, and each value if there is one.
+    /// For each record, the positions in `bytes` at which its key and its value (if any) end.
     ends: Vec<(usize, Option<usize>)>,
     /// The records that have a [`TOPIC_ID_HEADER`], by ascending index.
     topic_ids: Vec<(usize, TopicId)>,
 }
 
 impl Records {
-    /// Adds a record: its key, and what writes its value; without a value it is a tombstone.
+    /// Adds a record. `value` encodes the record's value; `None` adds a tombstone.
     ///
     /// # Errors
-    /// A name is longer than a record can carry.
+    /// A string in the key or value is too long for the record format.
     pub fn add(
         &mut self,
         key: &impl Key,
@@ -56,10 +56,10 @@ impl Records {
         Ok(())
     }
 
-    /// Adds a tombstone: earlier records of this key count no more.
+    /// Adds a tombstone, which deletes all earlier records with this key.
     ///
     /// # Errors
-    /// A name is longer than a record can carry.
+    /// A string in the key is too long for the record format.
     pub fn tombstone(&mut self, key: &impl Key) -> Result<(), EncodeError> {
         self.add(key, None::<fn(&mut Vec<u8>) -> Result<(), EncodeError>>)
     }
@@ -85,7 +85,7 @@ impl Records {
         self.ends.is_empty()
     }
 
-    /// Every key, and its value if there is one.
+    /// Iterates over the keys and values of the records. The value of a tombstone is `None`.
     pub fn each(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut from = 0;
         self.ends.iter().map(move |(key_end, value_end)| {

@@ -41,7 +41,7 @@ macro_rules! scenarios {
 }
 pub(crate) use scenarios;
 
-/// How many random lives of a state machine a test tries: `few`, or `many` with `CORELOG_LONG` in the environment.
+/// The number of random runs for a state machine test: `few`, or `many` if `CORELOG_LONG` is set.
 pub(crate) fn lives(few: u64, many: u64) -> u64 {
     if std::env::var_os("CORELOG_LONG").is_some() { many } else { few }
 }

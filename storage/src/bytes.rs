@@ -1,10 +1,10 @@
-//! Little-endian numbers in and out of byte strings, bounded by what is there.
+//! Bounds-checked little-endian encoding and decoding.
 
-/// The bytes ended before the value did.
+/// The input ended in the middle of a value, or the value is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Short;
 
-/// Takes values off the front of bytes.
+/// Reads values from the front of a byte slice.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Decoder<'a>(pub(crate) &'a [u8]);
 
@@ -43,7 +43,8 @@ impl<'a> Decoder<'a> {
         self.array().map(i64::from_le_bytes)
     }
 
-    /// A count of items of at least `item_bytes` each: never more than the bytes left can hold.
+    /// Reads a list length. Fails if the remaining input cannot hold that many items of
+    /// `item_bytes` each.
     pub(crate) fn count(&mut self, item_bytes: usize) -> Result<usize, Short> {
         let count = self.u32()? as usize;
         if count.checked_mul(item_bytes).is_none_or(|bytes| bytes > self.0.len()) {
@@ -57,7 +58,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Puts values behind each other.
+/// Appends little-endian values to a buffer.
 pub(crate) trait Encode {
     fn put(&mut self, bytes: &[u8]);
     #[inline]
@@ -84,10 +85,10 @@ pub(crate) trait Encode {
     fn put_i64(&mut self, value: i64) {
         self.put(&value.to_le_bytes());
     }
-    /// A count, which our own limits keep below 2^32.
+    /// Writes a list length as a `u32`. Storage limits keep all lists below 2^32 items.
     #[inline]
     fn put_count(&mut self, count: usize) {
-        self.put_u32(u32::try_from(count).expect("our own lists are far shorter than 2^32"));
+        self.put_u32(u32::try_from(count).expect("list lengths are far below 2^32"));
     }
 }
 

@@ -1,4 +1,5 @@
-//! A checkpoint: every log's state at one moment (`docs/format.md` 4).
+//! Encoding and decoding of checkpoints, which are snapshots of the state of every log
+//! (`docs/format.md` 4).
 
 use protocol::crc::crc32c;
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
@@ -16,22 +17,23 @@ const MAGIC: [u8; 8] = *b"CORELOGC";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 64;
 
-/// A log's record in a checkpoint.
+/// One log's record in a checkpoint (`docs/format.md` 4.2).
 #[derive(Debug, Clone)]
 pub(crate) struct Recorded {
     pub(crate) state: LogState,
-    /// Entries for this log in groups below this sequence are already reflected.
+    /// The record already reflects this log's entries in journal groups with a lower sequence
+    /// number.
     pub(crate) as_of: u64,
 }
 
-/// A checkpoint as read.
+/// A decoded checkpoint.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoint {
     pub(crate) next_log: u32,
     pub(crate) logs: Vec<Recorded>,
 }
 
-/// Collects records; logs are added one by one so that other tasks may run in between.
+/// Builds a checkpoint. Logs are added one at a time, so that the caller can yield in between.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     body: Vec<u8>,
@@ -51,7 +53,7 @@ impl Writer {
         self.count += 1;
     }
 
-    /// The whole file, padded to blocks.
+    /// Returns the file's contents, padded to whole blocks.
     pub(crate) fn finish(self, journal: &JournalId, number: u64, next_log: u32) -> Vec<u8> {
         let mut file = Vec::with_capacity(HEADER_BYTES + self.body.len() + BLOCK_BYTES as usize);
         file.put(&MAGIC);
@@ -72,7 +74,7 @@ impl Writer {
     }
 }
 
-/// Reads a checkpoint file; `None` if it is not intact or not this one.
+/// Decodes a checkpoint file. Returns `None` if it is corrupt or has another journal id or number.
 pub(crate) fn decode(file: &[u8], journal: &JournalId, number: u64) -> Option<Checkpoint> {
     let mut header = *file.first_chunk::<HEADER_BYTES>()?;
     let mut fields = Decoder(&file[8..HEADER_BYTES]);
@@ -96,7 +98,7 @@ pub(crate) fn decode(file: &[u8], journal: &JournalId, number: u64) -> Option<Ch
     Some(Checkpoint { next_log, logs })
 }
 
-/// Appends one record.
+/// Appends one partition record to `out`.
 pub(crate) fn encode_record(out: &mut Vec<u8>, state: &LogState, as_of: u64) {
     let start = out.len();
     out.put_u32(0);
@@ -135,7 +137,7 @@ pub(crate) fn encode_record(out: &mut Vec<u8>, state: &LogState, as_of: u64) {
     out[start..start + 4].copy_from_slice(&size.to_le_bytes());
 }
 
-/// Appends a segment as it stands in a record.
+/// Appends a segment in the layout of a partition record.
 pub(crate) fn encode_segment(out: &mut impl Encode, segment: &SegmentState) {
     out.put_i64(segment.base);
     out.put_u32(segment.generation);
@@ -153,7 +155,7 @@ pub(crate) fn encode_segment(out: &mut impl Encode, segment: &SegmentState) {
     }
 }
 
-/// Takes one record off the front.
+/// Decodes one partition record from the front of `from`.
 pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<Recorded, Short> {
     let size = from.u32()? as usize;
     let mut fields = Decoder(from.take(size)?);
@@ -192,7 +194,7 @@ pub(crate) fn decode_record(from: &mut Decoder<'_>) -> Result<Recorded, Short> {
     Ok(Recorded { state, as_of })
 }
 
-/// Takes a segment off the front.
+/// Decodes one segment from the front of `fields`.
 pub(crate) fn decode_segment(fields: &mut Decoder<'_>) -> Result<SegmentState, Short> {
     let mut segment = SegmentState::new(fields.i64()?, 0);
     segment.generation = fields.u32()?;

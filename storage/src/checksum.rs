@@ -1,8 +1,9 @@
-//! CRC-32C: seeded with where the bytes belong, and joined without reading bytes twice.
+//! CRC-32C helpers: seeding with a journal position, and combining checksums without rereading the
+//! data.
 
 use protocol::crc::crc32c;
 
-/// A checksum that holds only for `journal` at `position`.
+/// The CRC seed that ties a checksum to `journal` and `position` (`docs/format.md` 3.2).
 pub(crate) fn seed(journal: &[u8; 16], position: u64) -> u32 {
     let mut both = [0; 24];
     both[..16].copy_from_slice(journal);
@@ -13,8 +14,8 @@ pub(crate) fn seed(journal: &[u8; 16], position: u64) -> u32 {
 /// The reflected Castagnoli polynomial.
 const POLY: u32 = 0x82f6_3b78;
 
-/// a·b modulo the polynomial; bit 31 is x^0, as reflected CRCs number their bits. Without branches,
-/// which nobody could predict.
+/// Computes a·b modulo the polynomial. Bit 31 is x^0, as in reflected CRCs. Branch-free, because
+/// the branches would be unpredictable.
 const fn multiply(mut a: u32, mut b: u32) -> u32 {
     let mut product = 0;
     let mut bits = 32;
@@ -30,7 +31,8 @@ const fn multiply(mut a: u32, mut b: u32) -> u32 {
 /// x^8 and its inverse modulo the polynomial.
 const BYTE_ON: u32 = 1 << 23;
 const BYTE_BACK: u32 = {
-    // x·x^-1 = 1: what `multiply` makes of it is the polynomial without its constant, divided by x.
+    // x^-1 is the polynomial without its constant term, divided by x. Squaring it three times gives
+    // x^-8.
     let bit = POLY << 1 | 1;
     let two = multiply(bit, bit);
     let four = multiply(two, two);
@@ -56,13 +58,13 @@ const fn powers(byte: u32) -> [[u32; 256]; 4] {
 static ON: [[u32; 256]; 4] = powers(BYTE_ON);
 static BACK: [[u32; 256]; 4] = powers(BYTE_BACK);
 
-/// What `crc` adds to the checksum of as much more, or less, as `table` says for each byte.
+/// Shifts `crc` by `bytes` zero bytes, forwards or backwards depending on `table`.
 fn shift(crc: u32, table: &[[u32; 256]; 4], bytes: u32) -> u32 {
     let digits = bytes.to_le_bytes().into_iter().zip(table).filter(|(digit, _)| *digit != 0);
     digits.fold(crc, |crc, (digit, powers)| multiply(powers[usize::from(digit)], crc))
 }
 
-/// Below this many bytes a second pass over them is cheaper than joining.
+/// Below this many bytes, checksumming the data again is cheaper than combining checksums.
 pub(crate) const JOIN_FROM_BYTES: usize = 4096;
 
 /// The CRC-32C of A followed by B, given those of A and of B and B's length.

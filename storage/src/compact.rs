@@ -1,13 +1,14 @@
-//! Compaction: of each key the newest record stays (`docs/format.md` 5.3).
+//! Log compaction: keeps only the latest record of each key (`docs/format.md` 5.3).
 //!
 //! ```text
-//! plan ──▶ scan ──▶ keys ──▶ scan ──▶ thin ──▶ output ──▶ swap
-//! which    dirty    newest   all      what     a new      one journal entry,
-//! log      records  offsets  segments stays    segment    then the old files go
+//! plan ──▶ scan ──▶ keys ──▶ scan ──▶ filter ──▶ output ──▶ swap
+//! pick     dirty    latest   all      records    a new      one journal entry, then
+//! a log    records  offsets  segments to keep    segment    the old files are deleted
 //! ```
-//! A pass goes from the log's start up to what it read keys from. Every group of neighbouring
-//! segments is swapped for itself, in order; a crash in between leaves some swapped and others not,
-//! and the next pass begins anew. Readers of an old segment go on with the file they have open.
+//! A pass covers the log from its start to the last offset in the key map. Each group of adjacent
+//! segments is swapped separately, in order. After a crash some groups may be swapped and others
+//! not, and the next pass starts over. Readers of an old segment continue with the file they have
+//! open.
 
 mod keys;
 mod output;
@@ -39,18 +40,18 @@ use output::Output;
 use plan::Backlog;
 use scan::Pace;
 
-/// What compaction does, and has to do as of the last look.
+/// Compaction state and the backlog found by the most recent check.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// What it may use.
+    /// Memory and I/O limits.
     pub(crate) limits: Cell<CompactionLimits>,
-    /// There is a pass. Two at a time would write the same files.
+    /// Whether a pass is running. Two concurrent passes would write the same files.
     running: Cell<bool>,
-    /// Since when there has been something to do all the time.
+    /// Since when compaction has continuously had work to do.
     since: Cell<Option<Nanos>>,
-    /// Bytes that can be compacted, over all logs.
+    /// Dirty bytes that can be compacted, summed over all logs.
     pub(crate) bytes: Cell<u64>,
-    /// The largest share of a log that is not compacted, in millionths.
+    /// The highest dirty ratio (parts per million) that any log has.
     pub(crate) ratio_max: Cell<u64>,
 }
 
@@ -66,7 +67,7 @@ impl Progress {
     }
 }
 
-/// Held while a pass runs.
+/// Clears the `running` flag when a pass ends.
 struct Running<'a>(&'a Cell<bool>);
 
 impl Drop for Running<'_> {
@@ -75,17 +76,17 @@ impl Drop for Running<'_> {
     }
 }
 
-/// Why a pass ended before its end. Nothing is lost by that.
+/// Why a compaction pass was aborted. No data is lost.
 #[derive(Debug)]
 pub(crate) enum Stopped {
-    /// The log or its segments changed, or the store ends: later.
+    /// The log or its segments changed, or the store is closing. Retried later.
     Changed,
-    /// No room on the disk: later.
+    /// The disk is full. Retried later.
     Full,
-    /// What is to be compacted cannot be read: not before the next start.
+    /// A segment cannot be read. Not retried until the next restart.
     Unreadable(ReadError),
-    /// The new segment would be larger than a segment can be, or one batch has more keys than there
-    /// is memory for.
+    /// The new segment would exceed the maximum segment size, or one batch has more keys than fit
+    /// in the key map.
     TooLarge,
     /// The disk failed.
     Failed(io::Error),
@@ -113,26 +114,26 @@ impl From<ReadError> for Stopped {
     }
 }
 
-/// A pass over one log.
+/// State of one compaction pass over one log.
 struct Pass<'a> {
     store: &'a Rc<Inner>,
     log: &'a Log,
     keys: KeyMap,
-    /// Up to here the map knows the newest offset of each key; what lies beyond stays as it is. A
-    /// tombstone there must not go: what it deletes would not go with it.
+    /// The key map covers offsets below this; later records are kept unchanged. A later tombstone
+    /// must not be removed, because the records it deletes would survive.
     upto: i64,
     settings: CompactionConfig,
     now_ms: i64,
-    /// The last offsets of producers that are remembered.
+    /// The last offset of each known producer, sorted.
     producers: Vec<i64>,
-    /// Transactions whose records go.
+    /// Aborted transactions, whose records are removed.
     aborted: AllAborted,
-    /// Producers of which records stand before the next marker: it stays.
+    /// Producers with records before their next marker. That marker must be kept.
     in_transaction: BTreeSet<i64>,
-    /// Below it no record of an aborted transaction was left before this pass.
+    /// Earlier passes removed all records of aborted transactions below this offset.
     cleaned: i64,
-    /// A batch was met that cannot be looked into. What is deleted in it stays deleted only while
-    /// the tombstones behind it stay.
+    /// Whether a batch could not be decoded. Later tombstones must then be kept, because they may
+    /// delete records in that batch.
     opaque: bool,
     pace: Pace,
 }
@@ -156,7 +157,7 @@ impl Inner {
         let outcome = self.compact_log(&log, &backlog, now_ms).await;
         let partition = log.partition();
         match outcome {
-            // What happens to files that are being removed is of no interest.
+            // Ignore errors for a log that is being deleted.
             Err(_) if log.is_going() => {}
             Ok(upto) => {
                 count(&self.counters.compactions, 1);
@@ -165,13 +166,13 @@ impl Inner {
                 return Ok(true);
             }
             Err(Stopped::Changed) => {}
-            Err(Stopped::Full) => tracing::warn!(%partition, "no room to compact"),
+            Err(Stopped::Full) => tracing::warn!(%partition, "not enough disk space for compaction; will retry"),
             Err(Stopped::Unreadable(error)) => {
-                tracing::error!(%partition, %error, "cannot be read, so it is not compacted");
+                tracing::error!(%partition, %error, "cannot read a segment; the log is not compacted until restart");
                 log.set_uncompactable();
             }
             Err(Stopped::TooLarge) => {
-                tracing::error!(%partition, "too large a segment, or too many keys, to compact it");
+                tracing::error!(%partition, "segment too large or too many keys; the log is not compacted until restart");
                 log.set_uncompactable();
             }
             Err(Stopped::Failed(error)) => self.fence("compact a segment", error),
@@ -179,7 +180,7 @@ impl Inner {
         if self.refuses() { Err(Fenced) } else { Ok(false) }
     }
 
-    /// The log that needs a pass most, if one does.
+    /// The log that most needs compaction, if any is due.
     async fn most_urgent(self: &Rc<Self>, now_ms: i64) -> Option<(Log, Backlog)> {
         let logs: Vec<Log> = self.logs.borrow().values().cloned().collect();
         let (mut bytes, mut ratio_max) = (0, 0.0_f64);
@@ -206,7 +207,7 @@ impl Inner {
         found
     }
 
-    /// One pass over a log; returns up to where it is compacted now.
+    /// Runs one pass over a log. Returns the offset below which the log is now compacted.
     async fn compact_log(
         self: &Rc<Self>,
         log: &Log,
@@ -219,7 +220,7 @@ impl Inner {
         let config = log.config();
         let settings = config.compaction.ok_or(Stopped::Changed)?;
         let segments = log.segments_to_compact(backlog.until);
-        // What is not flushed yet is for the next pass.
+        // Data that is not flushed yet is left for the next pass.
         let until = segments.last().map_or(0, |it| it.end).min(backlog.until);
         if until <= backlog.from {
             return Err(Stopped::Changed);
@@ -248,7 +249,7 @@ impl Inner {
             self.swap((log, cuts), &group, new).await?;
         }
         let keys = pass.keys;
-        // A large table is given back page by page.
+        // Freeing a large table takes time per page, so do it off the shard thread.
         drop(self.world.blocking(move || drop(keys)).await);
         if log.is_going() || self.refuses() {
             return Err(Stopped::Changed);
@@ -258,7 +259,8 @@ impl Inner {
         Ok(upto)
     }
 
-    /// Puts a new segment in the place of a group. When this returns the old files are gone.
+    /// Replaces a group of segments with the new segment, and deletes the old files once that is
+    /// durable.
     async fn swap(
         self: &Rc<Self>,
         (log, cuts): (&Log, u32),
@@ -284,7 +286,7 @@ impl Inner {
         self.update_dirty(log);
         self.memory.landed.notify_all();
         drop(held);
-        // Before the entry is durable a crash goes back to the old segments.
+        // Until the entry is durable, recovery would use the old segments.
         self.durable(ticket.0).await.map_err(|_fenced| Stopped::Changed)?;
         self.settled().await.map_err(|_fenced| Stopped::Changed)?;
         let names: Vec<SegmentName> = old.iter().map(SegmentState::name).collect();
@@ -293,14 +295,14 @@ impl Inner {
     }
 }
 
-/// Where the segments of a group start.
+/// The offset range that contains the base offsets of a group's segments.
 fn bases(group: &[SegmentState]) -> Range<i64> {
     let first = group.first().map_or(0, |it| it.base);
     first..group.last().map_or(first, |it| it.base + 1)
 }
 
 impl Pass<'_> {
-    /// Notes the newest offset of each key; returns up to which batch the map holds them all.
+    /// Builds the key map from the dirty range. Returns the offset up to which it covers all keys.
     async fn read_keys(
         &mut self,
         segments: &[SegmentState],
@@ -329,7 +331,7 @@ impl Pass<'_> {
         Ok(dirty.end)
     }
 
-    /// Notes the keys of a batch from an offset on.
+    /// Adds a batch's keys at or above offset `from` to the key map.
     async fn note_keys(&mut self, placed: &Placed<'_>, from: i64) -> Result<(), KeyMapFull> {
         let Ok(batch) = RawBatch(placed.bytes).check() else { return Ok(()) };
         if batch.is_control() || batch.record_count() == 0 || self.is_aborted(&batch) {
@@ -339,7 +341,7 @@ impl Pass<'_> {
         let section = match batch.compression() {
             Compression::None => batch.record_bytes(),
             Compression::Gzip | Compression::Snappy | Compression::Lz4 | Compression::Zstd => {
-                // What cannot be looked into stays as it is.
+                // A batch that cannot be decompressed is kept unchanged.
                 let Some(bytes) = scan::unpack(self.store, &batch).await else { return Ok(()) };
                 unpacked = bytes;
                 &unpacked
@@ -353,7 +355,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Writes what stays of a group as one new segment.
+    /// Writes the retained records of a group of segments as one new segment.
     async fn write(&mut self, group: &[SegmentState]) -> Result<SegmentState, Stopped> {
         let (Some(first), Some(last)) = (group.first(), group.last()) else {
             return Err(Stopped::Changed);
@@ -378,8 +380,8 @@ impl Pass<'_> {
         written
     }
 
-    /// Copies what stays of a segment. The batch that ends at `group_end` stays, empty if need be: a
-    /// reader gets past the segment with it.
+    /// Copies the retained records of a segment. The batch that ends at `group_end` is always kept,
+    /// empty if necessary, so that readers can advance past the segment.
     async fn copy(
         &mut self,
         segment: &SegmentState,
@@ -417,15 +419,16 @@ impl Pass<'_> {
             && self.aborted.has(batch.header().producer_id(), batch.base_offset().get())
     }
 
-    /// Whether a marker must stay: there are records of its transaction, or some have gone only lately, and who read them
-    /// may still look for it.
+    /// Whether a transaction marker must be kept: records of its transaction remain, or they were
+    /// removed so recently that a consumer that read them may still need the marker.
     fn marker_stays(&mut self, batch: &CheckedBatch<'_>) -> bool {
         let had_records = self.in_transaction.remove(&batch.header().producer_id());
         let until_ms = batch.max_timestamp().saturating_add(self.settings.delete_retention_ms);
         had_records || batch.base_offset().get() >= self.cleaned || until_ms > self.now_ms
     }
 
-    /// What stays of a batch: `None` is nothing, `Some(None)` the batch as it is.
+    /// Filters a batch. Returns `None` to drop it, `Some(None)` to keep it unchanged, or the
+    /// rewritten batch.
     async fn remains(&mut self, batch: &CheckedBatch<'_>, last: bool) -> Option<Option<Vec<u8>>> {
         if batch.base_offset().get() >= self.upto {
             return Some(None);
@@ -466,7 +469,7 @@ impl Pass<'_> {
             newest && (record.value.is_some() || !expired)
         });
         match thinned {
-            // Records that cannot be read are nobody's to remove.
+            // Never remove records that cannot be parsed.
             Err(_) => {
                 self.opaque = true;
                 Some(None)

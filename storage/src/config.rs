@@ -1,4 +1,4 @@
-//! Settings of a store and of a log, as meant.
+//! Configuration of a store and of its logs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,68 +8,72 @@ use runtime::ShardId;
 
 use crate::limits::KEEP_BYTES;
 
-/// Whose directory this is.
+/// The cluster and broker that own a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's id, at most 256 bytes.
     pub cluster: String,
-    /// The broker.
+    /// The broker's id.
     pub broker: BrokerId,
 }
 
-/// How a shard keeps its logs.
+/// Configuration of one shard's store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
     /// The log directory, which all shards of a broker share.
     pub dir: PathBuf,
-    /// Whose journal this is.
+    /// The shard that owns this store's journal.
     pub shard: ShardId,
-    /// Bytes the ring may grow to.
+    /// Maximum size of the journal ring, in bytes.
     pub journal_bytes: u64,
-    /// Memory for bytes of logs, those that are in the journal only included: the tails that readers
-    /// get without the disk.
+    /// Memory for cached log data, in bytes, including unflushed data. Reads of cached log tails
+    /// need no disk I/O.
     pub cache_bytes: u64,
-    /// Memory for bytes that are in the journal only; beyond it nobody gets room for a while.
+    /// Limit, in bytes, on data that is in the journal but not yet flushed to segments. Above it,
+    /// producers get backpressure.
     pub unflushed_bytes: u64,
-    /// What somebody who was given room may append at most, in bytes. Beyond both together appends
-    /// are refused.
+    /// Maximum bytes that a request may append once it was admitted. Appends are rejected above
+    /// `unflushed_bytes + request_bytes`.
     pub request_bytes: u64,
-    /// Memory for the keys of one pass of compaction.
+    /// Memory for the key map of one compaction pass, in bytes.
     pub compaction_bytes: u64,
-    /// Producers remembered, over all logs of the shard.
+    /// Maximum number of producer states, summed over all logs of the shard.
     pub producers_max: usize,
-    /// Forget a producer that was silent this long (`producer.id.expiration.ms`).
+    /// Producer state expires after this long without an append (`producer.id.expiration.ms`).
     pub producer_expiration_ms: i64,
-    /// How often logs are held against their limits of age and size (`log.retention.check.interval.ms`).
+    /// Interval between checks of time and size retention (`log.retention.check.interval.ms`).
     pub retention_interval: Duration,
-    /// Open segment files.
+    /// Maximum number of open segment files.
     pub open_files_max: usize,
-    /// Sizes that tests make tiny.
+    /// Internal sizes, which tests reduce.
     pub tuning: Tuning,
 }
 
-/// Sizes inside the machine; their defaults are measured.
+/// Internal sizes and intervals of the storage engine. The defaults come from benchmarks.
 #[derive(Debug, Clone, Copy)]
 pub struct Tuning {
-    /// Bytes of a ring file; a power of two. Fixed when the journal is made.
+    /// Size of a ring file in bytes; a power of two. Fixed when the journal is created.
     pub ring_file_bytes: u64,
-    /// A group is closed when it has gathered this much.
+    /// A journal group is closed once it reaches this many bytes.
     pub group_bytes: usize,
-    /// Small groups are written no more often than this; zero: as soon as there is anything.
+    /// Minimum interval between writes of small journal groups. Zero writes them immediately.
     pub group_interval: Duration,
-    /// Groups in flight.
+    /// Maximum number of journal groups being written concurrently.
     pub groups_in_flight: usize,
-    /// A log's share of a group from which it goes straight to its segment.
+    /// If a log has at least this many bytes in a journal group, they are written directly to its
+    /// segment.
     pub direct_bytes: u32,
-    /// A batch that is kept in the memory it was received in: see [`crate::limits::KEEP_BYTES`].
+    /// Minimum size of a batch that stays in its receive buffer instead of being copied; see
+    /// [`crate::limits::KEEP_BYTES`].
     pub keep_bytes: usize,
-    /// The largest piece of memory an appender fills, and of a segment write.
+    /// Maximum size, in bytes, of an append buffer and of a segment write.
     pub chunk_bytes: usize,
-    /// Space reserved ahead in a segment at most.
+    /// Maximum bytes preallocated at a time in a segment file.
     pub allocate_bytes: u64,
-    /// Idle time after which an empty group says that everything is durable.
+    /// Idle time, in milliseconds, after which an empty journal group records that all earlier
+    /// groups are durable (`docs/format.md` 3.4).
     pub marker_ms: u64,
-    /// Reads from disk take at least this much, growing while a reader goes on.
+    /// Initial read-ahead for disk reads, in bytes. It grows while a reader reads sequentially.
     pub read_ahead_bytes: usize,
 }
 
@@ -91,7 +95,7 @@ impl Default for Tuning {
 }
 
 impl StoreConfig {
-    /// The defaults of a broker's shard.
+    /// The default configuration for a broker's shard.
     pub fn new(dir: impl Into<PathBuf>, shard: ShardId) -> Self {
         Self {
             dir: dir.into(),
@@ -110,31 +114,31 @@ impl StoreConfig {
     }
 }
 
-/// What compaction may use; it can be changed while it runs.
+/// Resource limits for compaction. They can be changed at run time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CompactionLimits {
-    /// Memory for the keys of one pass, in bytes.
+    /// Memory for the key map of one pass, in bytes.
     pub key_bytes: u64,
-    /// What it may read and write in a second, in bytes; `None` is no limit.
+    /// Limit on bytes read plus written per second. `None` is unlimited.
     pub bytes_per_second: Option<f64>,
 }
 
-/// Which time a batch carries.
+/// The source of a batch's timestamps (`message.timestamp.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimestampType {
-    /// The producer's (`CreateTime`).
+    /// Set by the producer (`CreateTime`).
     #[default]
     Create,
-    /// The broker's (`LogAppendTime`).
+    /// Set by the broker on append (`LogAppendTime`).
     LogAppend,
 }
 
-/// A topic's settings as far as its logs are concerned, with Kafka's names and defaults.
+/// The topic settings that apply to a log, with Kafka's names and defaults.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
-    /// `retention.ms`; negative: for ever.
+    /// `retention.ms`. Negative means unlimited.
     pub retention_ms: i64,
-    /// `retention.bytes`; negative: any size.
+    /// `retention.bytes`. Negative means unlimited.
     pub retention_bytes: i64,
     /// `segment.bytes`.
     pub segment_bytes: u32,
@@ -142,7 +146,7 @@ pub struct LogConfig {
     pub segment_ms: i64,
     /// `segment.jitter.ms`.
     pub segment_jitter_ms: i64,
-    /// `max.message.bytes`: of a batch as sent.
+    /// `max.message.bytes`: the maximum size of a batch as it was sent.
     pub max_message_bytes: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
@@ -152,20 +156,22 @@ pub struct LogConfig {
     pub timestamp_after_max_ms: i64,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
-    /// How it is compacted, if `cleanup.policy` has `compact`.
+    /// Compaction settings, if `cleanup.policy` contains `compact`.
     pub compaction: Option<CompactionConfig>,
 }
 
-/// How a log is compacted, with Kafka's names and defaults.
+/// Compaction settings of a log, with Kafka's names and defaults.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CompactionConfig {
-    /// `min.cleanable.dirty.ratio`: a pass is due when more of the log is not compacted.
+    /// `min.cleanable.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
     pub dirty_ratio_min: f64,
-    /// `min.compaction.lag.ms`: younger records stay as they are.
+    /// `min.compaction.lag.ms`: records newer than this are not compacted.
     pub lag_min_ms: i64,
-    /// `max.compaction.lag.ms`: no record waits longer, whatever the ratio.
+    /// `max.compaction.lag.ms`: records older than this make the log due, regardless of its dirty
+    /// ratio.
     pub lag_max_ms: i64,
-    /// `delete.retention.ms`: how long a tombstone stays once older records of its key are gone.
+    /// `delete.retention.ms`: how long a tombstone is kept after the older records of its key were
+    /// removed.
     pub delete_retention_ms: i64,
 }
 

@@ -1,4 +1,4 @@
-//! What can go wrong, per operation.
+//! Error types of the storage operations.
 
 use std::io;
 use std::ops::Range;
@@ -8,29 +8,30 @@ use std::rc::Rc;
 use crate::limits::FORMAT_VERSION;
 use protocol::offset::Offset;
 
-/// Why a store takes nothing more: its disk failed, or it was closed.
+/// Why a store accepts no more writes: its disk failed, or it was closed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{what}: {error}")]
 pub struct FenceReason {
-    /// What was being done.
+    /// The operation that failed.
     pub what: &'static str,
-    /// What the device said. Never retried: after a failed sync a second one may succeed without
-    /// the bytes.
+    /// The I/O error. The operation is never retried, because a second sync can succeed although
+    /// the data was lost.
     pub error: Rc<io::Error>,
 }
 
-/// The store is fenced; what was in doubt stays in doubt.
+/// The store is fenced after a disk failure or close. Writes that were not yet durable may or may
+/// not survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the log directory is fenced")]
 pub struct Fenced;
 
-/// Why a batch was not appended. Nothing was changed.
+/// Why a batch was not appended. The log is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// It does not follow the producer's last batch (KIP-98).
+    /// The batch's sequence number does not follow the producer's last batch (KIP-98).
     #[error("out of order: sequence {got} where {expected} was expected")]
     OutOfOrderSequence {
-        /// The sequence that would follow.
+        /// The expected sequence number.
         expected: i32,
         /// The batch's first sequence.
         got: i32,
@@ -38,92 +39,94 @@ pub enum AppendError {
     /// A newer epoch of the producer exists.
     #[error("the producer's epoch is fenced by {current}")]
     ProducerFenced {
-        /// The newest epoch.
+        /// The producer's current epoch.
         current: i16,
     },
     /// The producer has an open transaction, and the batch is not part of it (KIP-98).
     #[error("the producer has an open transaction that the batch does not belong to")]
     InTransaction,
-    /// A newer coordinator has ended a transaction of this producer.
+    /// The marker is from a stale transaction coordinator: one with a newer epoch has already
+    /// written a marker for this producer.
     #[error("the coordinator's epoch is fenced by {current}")]
     CoordinatorFenced {
-        /// The newest epoch.
+        /// The latest transaction coordinator epoch.
         current: i32,
     },
-    /// Larger than `max.message.bytes`.
+    /// The batch is larger than `max.message.bytes`.
     #[error("batch of {bytes} bytes, {bytes_max} allowed")]
     TooLarge {
-        /// The batch.
+        /// Size of the batch in bytes.
         bytes: usize,
-        /// The topic's limit.
+        /// The topic's limit in bytes.
         bytes_max: usize,
     },
-    /// Outside `message.timestamp.before.max.ms` or `message.timestamp.after.max.ms`.
+    /// A timestamp is outside `message.timestamp.before.max.ms` or
+    /// `message.timestamp.after.max.ms`.
     #[error("timestamp {timestamp} is too far from now")]
     InvalidTimestamp {
-        /// The offender, milliseconds since 1970.
+        /// The invalid timestamp, in milliseconds since the Unix epoch.
         timestamp: i64,
     },
-    /// The batch cannot stand in this log: a replica's batch that begins below its end, or whose
-    /// leader epoch is older than the last record's.
+    /// A replicated batch starts below the log end offset, or its leader epoch is older than that
+    /// of the last record.
     #[error("the batch does not continue the log")]
     InvalidRecord,
-    /// The directory is fenced.
+    /// The store is fenced after a disk failure.
     #[error("the log directory is fenced")]
     Fenced,
-    /// No room in memory, journal or file system; it may come back.
-    #[error("no room for now")]
+    /// Memory, the journal or the file system is full. The append may succeed later.
+    #[error("storage is temporarily full")]
     Full,
-    /// The log is being cut back: what comes next may not fit it any more.
+    /// The log is being truncated, so its end offset is about to change.
     #[error("the log is being truncated")]
     Busy,
     /// The log was deleted, or its store closed.
-    #[error("the log is gone")]
+    #[error("the log was deleted or closed")]
     Deleted,
-    /// The log is offline: damage that needs an operator.
+    /// The log is offline because of corruption that an operator must repair.
     #[error("the log is offline")]
     Offline,
 }
 
-/// Why nothing could be read.
+/// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Below the log start or beyond the end.
+    /// The offset is below the log start offset or beyond the log end offset.
     #[error("offset out of range {start}..{end}")]
     OutOfRange {
-        /// The first offset there is.
+        /// The log start offset.
         start: Offset,
-        /// The offset after the last.
+        /// The log end offset.
         end: Offset,
     },
-    /// These offsets, of those asked for, are lost or damaged here. Reading may go on at the end of
-    /// the range.
+    /// These requested offsets are lost or corrupt on this replica. Reading can resume at the end
+    /// of the range.
     #[error("offsets {}..{} are lost", .0.start, .0.end)]
     Lost(Range<i64>),
     /// The device failed.
     #[error("read failed: {0}")]
     Io(io::ErrorKind),
     /// The log was deleted, or its store closed.
-    #[error("the log is gone")]
+    #[error("the log was deleted or closed")]
     Deleted,
 }
 
 /// Why a log could not be created, deleted or changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// It is there already.
-    #[error("the log exists")]
+    /// The log already exists.
+    #[error("the log already exists")]
     Exists,
     /// There is no such log.
     #[error("no such log")]
     NotFound,
-    /// The directory is fenced.
+    /// The store is fenced after a disk failure.
     #[error("the log directory is fenced")]
     Fenced,
-    /// An offset outside the log.
+    /// The offset is outside the log.
     #[error("offset out of range")]
     OutOfRange,
-    /// What had to be read or written first could not be; nothing was changed.
+    /// A read or write that the operation depends on failed. The log is unchanged.
     #[error("the disk failed: {0}")]
     Io(io::ErrorKind),
 }
@@ -146,69 +149,72 @@ impl From<ReadError> for StoreError {
     }
 }
 
-/// Why a directory cannot be used.
+/// Why a log directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The device failed.
+    /// An I/O operation failed.
     #[error("{what} {path}: {error}", path = path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         what: &'static str,
-        /// To what.
+        /// The path that it was applied to.
         path: PathBuf,
-        /// What the device said.
+        /// The I/O error.
         error: io::Error,
     },
-    /// Another process uses it.
+    /// Another process holds the directory's lock.
     #[error("{} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// It belongs to another cluster or broker (R19).
+    /// The directory belongs to another cluster or broker (`docs/format.md` 7, R19).
     #[error("{what} is {found}, expected {expected}: this is another broker's directory")]
     WrongOwner {
-        /// Which field.
+        /// The manifest field that differs.
         what: &'static str,
-        /// What the manifest says.
+        /// The value in the manifest.
         found: String,
-        /// Who wants to use it.
+        /// The value that this broker expects.
         expected: String,
     },
-    /// The manifest was put over another directory's, or the shard's files are another's (R19).
+    /// This shard's journal and the manifest are from different directories (`docs/format.md` 7,
+    /// R19).
     #[error(
-        "shard {0}'s journal is not of the directory that the manifest names: files of two \
+        "shard {0}'s journal does not belong to this manifest: files of two \
              directories are mixed"
     )]
     Mixed(u32),
-    /// Written by another release (R25).
+    /// The directory has an unsupported format version (`docs/format.md` 1).
     #[error(
-        "format version {0} is of another release: this program reads version {FORMAT_VERSION}"
+        "format version {0} is not supported: this release reads version {FORMAT_VERSION}"
     )]
     Version(u32),
-    /// The cluster has agreed on formats that this program does not know.
+    /// The directory's format level is newer than this release supports (`docs/format.md` 1.2).
     #[error("the directory's {0}")]
     Formats(String),
-    /// The manifest is missing although there are data, or it is damaged (R19).
-    #[error("the manifest is {0}: the directory is not to be trusted")]
+    /// The manifest is corrupt, or it is missing although the directory has data (`docs/format.md`
+    /// 7, R19).
+    #[error("the manifest is {0}: the directory cannot be opened safely")]
     Manifest(&'static str),
-    /// No copy of the superblock or of the checkpoint is intact, or the ring cannot be read (R6).
+    /// No copy of the superblock or of the checkpoint is intact, or the ring cannot be read
+    /// (`docs/format.md` 7, R6).
     #[error("{0}: the shard's journal cannot be recovered")]
     Journal(&'static str),
-    /// A file of the ring that may have held groups is gone, or shorter than it was.
+    /// A ring file that may have contained journal groups is missing or truncated.
     #[error(
-        "{} is {what}: what was in it only would be lost. Put it back; to go on without it, put {bytes} zero bytes there",
+        "{} is {what}: records stored only in this file would be lost. Restore it, or replace it with {bytes} zero bytes to start without them",
         path.display()
     )]
     Ring {
-        /// Which file.
+        /// The ring file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         what: &'static str,
-        /// How long it was.
+        /// The expected size in bytes.
         bytes: u64,
     },
-    /// A setting that cannot be.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(&'static str),
-    /// The disk failed while the journal was opened for writing.
+    /// The disk failed while the journal was being opened for writing.
     #[error("{0}")]
     Fenced(FenceReason),
 }

@@ -1,4 +1,5 @@
-//! The journal: groups in a ring of files. Everything here is pure; `store` reads and writes.
+//! The journal format: groups of entries in a ring of files (`docs/format.md` 2 and 3). These
+//! modules do no I/O; `store` does the reading and writing.
 
 pub(crate) mod chain;
 pub(crate) mod entry;

@@ -1,14 +1,17 @@
-//! A core's journal and its partitions' logs on disk.
+//! The storage engine: each shard's journal and partition logs.
 //!
 //! ```text
-//! DataDir   which directory this is, and that nobody else uses it
+//! DataDir   a log directory's identity and lock
 //! Store     a shard's journal and the logs it owns: create, durable, tick, close
 //! Log       one partition: append, read, offset_for_time, trim
 //! ```
-//! A log promises: the order of appends is fixed when [`Log::append`] returns; what a durable
-//! ticket covers survives a power cut; bytes that fail their checksum are never handed out; damage
-//! is reported with its offsets and never skipped or joined over. `docs/format.md` describes every
-//! byte on disk.
+//! Guarantees:
+//! * The order of appends is fixed when [`Log::append`] returns.
+//! * Everything that a durable ticket covers survives a power loss.
+//! * Data that fails its checksum is never returned.
+//! * Corruption is reported with its offsets and is never silently skipped.
+//!
+//! The on-disk format is specified in `docs/format.md`.
 
 mod bytes;
 mod checkpoint;

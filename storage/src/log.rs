@@ -1,7 +1,7 @@
-//! One partition's log: what it promises, and the handle to it.
+//! [`Log`], the handle to one partition's log.
 //!
-//! `log start <= durable <= end`; appends fix their order when they return and are durable when
-//! their ticket is.
+//! Invariant: `log start <= durable <= end`. The order of an append is fixed when it returns, and
+//! it is durable once its ticket is.
 
 mod append;
 pub(crate) mod disk;
@@ -41,7 +41,7 @@ use crate::log::tail::Part;
 use crate::segment::SegmentName;
 use crate::store::{Inner, Ticket};
 
-/// A handle to one log. Clones share it. Belongs to one shard.
+/// A handle to one partition's log. Clones share the log. Tied to one shard.
 #[derive(Clone)]
 pub struct Log(Rc<Shared>);
 
@@ -52,33 +52,34 @@ struct Shared {
     config: RefCell<LogConfig>,
     state: RefCell<LogState>,
     parts: RefCell<VecDeque<Part>>,
-    /// Bytes of the next chunk: it grows with the log's traffic.
+    /// Size of the next chunk. It grows with the log's traffic.
     chunk_bytes: Cell<usize>,
     durable: Cell<i64>,
     last_ticket: Cell<u64>,
-    /// Where the newest run waits: ticket and place in its gather.
+    /// The log's latest run, as its ticket and its index in the pending journal group.
     open_run: Cell<(u64, usize)>,
     dirty: Cell<Option<u64>>,
     flushing: Cell<bool>,
-    /// Its files were compared with what the journal says of them.
+    /// Whether the log's files were checked against its recovered state.
     checked: Cell<bool>,
-    /// Its directory is there, though perhaps not for ever yet.
+    /// Whether the log's directory exists. It may not be durable yet.
     dir_made: Cell<bool>,
-    /// Nobody may use it until an operator did something.
+    /// The log cannot be used until an operator repairs it.
     offline: Cell<bool>,
-    /// It cannot be read, so compaction leaves it alone.
+    /// Compaction failed on this log and skips it.
     uncompactable: Cell<bool>,
-    /// The device failed to read some of it.
+    /// A read of the log failed with a device error.
     unreadable: Cell<bool>,
-    /// The segment that compaction writes just now.
+    /// The segment that compaction is currently writing.
     making: Cell<Option<SegmentName>>,
-    /// It is being cut back: nothing is appended.
+    /// A truncation is in progress, so appends are rejected.
     cutting: Cell<bool>,
-    /// All that is left of it is in segments, and files are kept from others until it is settled.
+    /// The log was truncated and all remaining data is in segment files. The truncation holds the
+    /// file lock until it is safely durable.
     is_cut: Cell<bool>,
-    /// How often it was cut back: what was read of it before may be void.
+    /// Number of truncations. Data that was read before one may be stale.
     cuts: Cell<u32>,
-    /// Its high watermark, if it is one of several replicas.
+    /// The high watermark, if the partition is replicated.
     committed: Cell<Option<i64>>,
     on_durable: Notify,
     on_append: Notify,
@@ -86,7 +87,7 @@ struct Shared {
     watch: RefCell<Option<Rc<dyn Watch>>>,
 }
 
-/// Held while a log is being flushed.
+/// Guard for exclusive access to a log's files, held during a flush.
 pub(crate) struct Flushing(Log);
 
 impl Drop for Flushing {
@@ -131,37 +132,38 @@ impl Log {
         }))
     }
 
-    /// Whose log it is.
+    /// The partition that this log stores.
     pub fn partition(&self) -> TopicPartition {
         self.0.partition
     }
 
-    /// The first offset that can be read. Only rises.
+    /// The first offset that can be read. It never decreases.
     pub fn log_start_offset(&self) -> Offset {
         offset(self.0.state.borrow().log_start)
     }
 
-    /// Below it everything has been compacted.
+    /// All offsets below this have been compacted.
     pub fn cleaned_offset(&self) -> Offset {
         offset(self.0.state.borrow().cleaned)
     }
 
-    /// The offset the next record gets.
+    /// The offset that the next record will get.
     pub fn log_end_offset(&self) -> Offset {
         offset(self.0.state.borrow().end)
     }
 
-    /// Everything below survives a power cut here.
+    /// All offsets below this are durable on this replica.
     pub fn durable_offset(&self) -> Offset {
         offset(self.0.durable.get())
     }
 
-    /// Bytes of all segments.
+    /// Total size of all segments in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.0.state.borrow().size_bytes()
     }
 
-    /// The largest timestamp and the base offset of the batch that has it.
+    /// The largest timestamp, in milliseconds, and the base offset of the batch that contains it.
+    /// `None` if no batch has a timestamp.
     pub fn max_timestamp(&self) -> Option<(i64, Offset)> {
         let state = self.0.state.borrow();
         let largest = state.segments.iter().max_by_key(|it| it.max_timestamp)?;
@@ -169,32 +171,33 @@ impl Log {
             .then(|| (largest.max_timestamp, offset(largest.max_timestamp_offset)))
     }
 
-    /// Offsets that are lost or unreadable here.
+    /// The offset ranges that are lost or unreadable on this replica.
     pub fn lost(&self) -> Vec<Range<i64>> {
         self.0.state.borrow().quarantined.clone()
     }
 
-    /// Whether damage keeps it from being used (R12, R17).
+    /// Whether the log is unusable because of corruption (`docs/format.md` 7, R12 and R17).
     pub fn is_offline(&self) -> bool {
         self.0.offline.get()
     }
 
-    /// Its settings.
+    /// The log's current configuration.
     pub fn config(&self) -> LogConfig {
         self.0.config.borrow().clone()
     }
 
-    /// Changes its settings, from the next append or pass on.
+    /// Replaces the log's configuration. It applies from the next append, retention check or
+    /// compaction pass.
     pub fn configure(&self, config: LogConfig) {
         *self.0.config.borrow_mut() = config;
     }
 
-    /// The newest ticket that concerns this log.
+    /// The ticket of the log's most recent change.
     pub fn last_ticket(&self) -> Ticket {
         Ticket(self.0.last_ticket.get())
     }
 
-    /// Waits until the durable offset passes `offset`, or the log or its store ends.
+    /// Waits until the durable offset exceeds `offset`, the log is deleted or the store shuts down.
     pub async fn on_durable(&self, offset: Offset) {
         loop {
             let woken = self.0.on_durable.notified();
@@ -206,7 +209,8 @@ impl Log {
         }
     }
 
-    /// Waits until the log's end passes `offset`, durable or not, or the log or its store ends.
+    /// Waits until the log end offset exceeds `offset`, the log is deleted or the store shuts down.
+    /// Does not wait for durability.
     pub async fn on_append(&self, offset: Offset) {
         loop {
             let woken = self.0.on_append.notified();
@@ -218,11 +222,11 @@ impl Log {
         }
     }
 
-    /// Raises the log start (DeleteRecords, KIP-107): offsets below are gone. The ticket tells when
-    /// that is durable; their segments go with the next [`crate::Store::tick`].
+    /// Advances the log start offset to `to` (DeleteRecords, KIP-107). The change is durable once
+    /// the returned ticket is. Segments below it are deleted by the next [`crate::Store::tick`].
     ///
     /// # Errors
-    /// Beyond the log's durable end, or the directory is fenced.
+    /// Fails if `to` is beyond the durable offset, the log was deleted, or the store is fenced.
     pub fn trim(&self, to: Offset) -> Result<Ticket, StoreError> {
         let store = self.store()?;
         if to.get() > self.0.durable.get() {
@@ -235,7 +239,7 @@ impl Log {
         Ok(store.say(self, &Entry::LogStart { log: self.0.id, to: to.get() }))
     }
 
-    /// What must hold after every change, unless damage put the log offline.
+    /// Asserts the offset invariants in debug builds, unless the log is offline.
     fn check(&self) {
         if !cfg!(debug_assertions) || self.is_offline() {
             return;
@@ -261,13 +265,13 @@ impl Log {
     }
 }
 
-/// What the store does with a log.
+/// Operations used by the store.
 impl Log {
     pub(crate) fn id(&self) -> u32 {
         self.0.id
     }
 
-    /// Being deleted.
+    /// Whether the log is being deleted.
     pub(crate) fn is_going(&self) -> bool {
         self.0.state.borrow().lifecycle != Lifecycle::Live
     }
@@ -293,14 +297,14 @@ impl Log {
         self.0.making.set(name);
     }
 
-    /// Whether files of that name are the log's, or are to become it.
+    /// Whether `name` is a segment of this log, or the one that compaction is writing.
     pub(crate) fn knows(&self, name: SegmentName) -> bool {
         self.segment_name(name.base) == Some(name) || self.0.making.get() == Some(name)
     }
 
-    /// Whether files of that name are what a crash left of a compaction: of a segment that was
-    /// replaced, or of one that never took its place. If offsets are lost, nothing is taken for
-    /// that: they may be in there.
+    /// Whether `name` is a leftover of an interrupted compaction: a replaced segment, or a new one
+    /// that was never swapped in. Always false if offsets are quarantined, because the file may
+    /// contain them.
     pub(crate) fn has_outlived(&self, name: SegmentName) -> bool {
         let state = self.0.state.borrow();
         let covers =
@@ -308,12 +312,12 @@ impl Log {
         state.quarantined.is_empty() && (name.generation > 0 || state.segments.iter().any(covers))
     }
 
-    /// Which files the segment with that base has; `None` if there is no such segment.
+    /// The file name of the segment with base offset `base`, if there is one.
     pub(crate) fn segment_name(&self, base: i64) -> Option<SegmentName> {
         self.0.state.borrow().segment(base).map(SegmentState::name)
     }
 
-    /// The sealed segments up to `until` that are in their files as a whole.
+    /// The sealed, fully flushed segments that end at or below `until`.
     pub(crate) fn segments_to_compact(&self, until: i64) -> Vec<SegmentState> {
         let state = self.0.state.borrow();
         let sealed = state.segments.iter().take(state.segments.len().saturating_sub(1));
@@ -322,7 +326,8 @@ impl Log {
         sealed.take_while(whole).cloned().collect()
     }
 
-    /// Puts a segment in the place of others; returns those.
+    /// Replaces the segments whose base offset is in `bases` with `segment`, and returns the old
+    /// ones.
     pub(crate) fn swap_segments(
         &self,
         store: &Inner,
@@ -337,13 +342,14 @@ impl Log {
         old
     }
 
-    /// Replay is over: everything it found is durable.
+    /// Finishes recovery: everything that was replayed is durable.
     pub(crate) fn recovered(&self, store: &Inner) {
         self.0.durable.set(self.0.state.borrow().end);
         self.0.last_ticket.set(0);
         let active = self.0.state.borrow().active().map(|it| (it.base, it.append_position()));
         let mut parts = self.0.parts.borrow_mut();
-        // What is flushed is known by the file; a part is made when bytes come.
+        // Drop empty tails: flushed data is read from the file, and the next append creates a new
+        // tail.
         parts.retain(|part| part.unflushed() > 0 || !part.holds_nothing() || part.sealed);
         if let Some((base, at)) = active
             && let Some(part) = parts.iter_mut().find(|part| part.base == base)
@@ -361,12 +367,13 @@ impl Log {
         self.0.on_append.notify_all();
     }
 
-    /// How often it was cut back.
+    /// Number of times the log was truncated.
     pub(crate) fn cuts(&self) -> u32 {
         self.0.cuts.get()
     }
 
-    /// An entry of this log waits under that ticket; later bytes come after it.
+    /// Records that a journal entry for this log was queued with this ticket. Later appends start a
+    /// new run after it.
     pub(crate) fn said(&self, sequence: u64) {
         self.0.last_ticket.set(sequence);
         self.0.open_run.set((0, 0));
@@ -384,23 +391,23 @@ impl Log {
         with(&mut self.0.parts.borrow_mut())
     }
 
-    /// The part of a segment, if it has one.
+    /// Calls `with` on the in-memory tail of the segment at `base`, if it has one.
     pub(crate) fn with_part<R>(&self, base: i64, with: impl FnOnce(&mut Part) -> R) -> Option<R> {
         let mut parts = self.0.parts.borrow_mut();
         parts.iter_mut().rev().find(|part| part.base == base).map(with)
     }
 
-    /// Its directory was made, or found.
+    /// Records that the log's directory exists.
     pub(crate) fn dir_is_made(&self) {
         self.0.dir_made.set(true);
     }
 
-    /// Whether its directory is there, as far as is known.
+    /// Whether the log's directory is known to exist.
     pub(crate) fn has_dir(&self) -> bool {
         self.0.dir_made.get()
     }
 
-    /// Whether a segment with bytes to write has no file yet, as far as is known.
+    /// Whether the directory must be created before a segment can be written.
     pub(crate) fn wants_dir(&self) -> bool {
         !self.has_dir() && self.0.parts.borrow().iter().any(|part| !part.named)
     }
@@ -409,7 +416,7 @@ impl Log {
         (!self.0.flushing.replace(true)).then(|| Flushing(self.clone()))
     }
 
-    /// Waits until nobody else changes the log's files.
+    /// Acquires exclusive access to the log's files, waiting for any flush in progress.
     pub(crate) async fn hold_files(&self, store: &Inner) -> std::io::Result<Flushing> {
         loop {
             let landed = store.memory.landed.notified();
@@ -423,8 +430,9 @@ impl Log {
         }
     }
 
-    /// The same for the flusher; `None`: the log was just cut back and has nothing to flush. Whoever cuts it
-    /// waits for the journal, and the journal perhaps for the flusher.
+    /// Like `lock_files`, for the flusher. Returns `None` if the log was just truncated and has
+    /// nothing to flush. Waiting could deadlock: the truncation waits for the journal, which may
+    /// wait for the flusher.
     pub(crate) async fn hold_to_flush(&self, store: &Inner) -> std::io::Result<Option<Flushing>> {
         loop {
             let landed = store.memory.landed.notified();
@@ -445,7 +453,7 @@ impl Log {
         self.0.flushing.get()
     }
 
-    /// Segments with something to flush, or regions to index.
+    /// Base offsets of the segments that have unflushed data or unwritten index entries.
     pub(crate) fn unflushed_parts(&self) -> Vec<i64> {
         let parts = self.0.parts.borrow();
         let state = self.0.state.borrow();
@@ -456,20 +464,21 @@ impl Log {
         parts.iter().filter(owes).map(|part| part.base).collect()
     }
 
-    /// Bytes whose writing to segments was not started.
+    /// Number of bytes whose segment write has not been submitted.
     pub(crate) fn owed(&self) -> u32 {
         let parts = self.0.parts.borrow();
         parts.iter().map(|part| part.append_at.saturating_sub(part.submitted)).sum()
     }
 
-    /// Those of them that groups carry already: in whole blocks, or `all`.
+    /// Number of unsubmitted bytes that are already in journal groups. Counts only whole blocks
+    /// unless `all` is set.
     pub(crate) fn writable(&self, all: bool) -> u32 {
         let parts = self.0.parts.borrow();
         parts.iter().map(|part| part.writable(all).saturating_sub(part.submitted)).sum()
     }
 
-    /// The bytes to repeat in the journal, if that is all the log owes below generation `cut`, with
-    /// their segment.
+    /// Returns the segment, position and bytes to journal again (`docs/format.md` 3.6), if they are
+    /// the log's only unflushed data below generation `cut`.
     pub(crate) fn repeat(&self, cut: u64) -> Option<(i64, u32, Vec<u8>)> {
         let mut parts = self.0.parts.borrow_mut();
         let mut owing = parts.iter_mut().filter(|part| part.unflushed() > 0);
@@ -484,12 +493,13 @@ impl Log {
         self.0.parts.borrow().iter().filter_map(Part::oldest_generation).min()
     }
 
-    /// Sets under which generation the log is listed as dirty; returns the one before.
+    /// Sets the generation under which the log is in the dirty list, and returns the previous one.
     pub(crate) fn dirty_generation(&self, generation: Option<u64>) -> Option<u64> {
         self.0.dirty.replace(generation)
     }
 
-    /// Bytes of a segment are synced; returns how many more are flushed.
+    /// Records that `range` of a segment is synced. Returns by how many bytes the flushed position
+    /// advanced.
     pub(crate) fn landed(&self, base: i64, range: &Range<u32>) -> u32 {
         let outcome = self.with_part(base, |part| (part.landed(range), part.flushed));
         let Some((risen, flushed)) = outcome else { return 0 };
@@ -509,7 +519,7 @@ impl Log {
         }
     }
 
-    /// The page with that many entries is durable.
+    /// Records that index page `number`, with `count` entries, is durable.
     pub(crate) fn page_written(&self, base: i64, number: u32, count: usize) {
         let mut state = self.0.state.borrow_mut();
         let Some(segment) = state.segment_mut(base).filter(|it| it.pages == number) else { return };
@@ -525,7 +535,7 @@ impl Log {
         });
     }
 
-    /// Forgets parts whose bytes are all in sealed segments and out of memory.
+    /// Drops the tails of sealed segments that are fully flushed, indexed and evicted.
     pub(crate) fn drop_finished_parts(&self, _store: &Inner) {
         let state = self.0.state.borrow();
         self.0.parts.borrow_mut().retain(|part| {

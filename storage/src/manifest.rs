@@ -1,4 +1,4 @@
-//! Which directory this is (`docs/format.md` 1), and who holds it.
+//! A log directory's manifest (`docs/format.md` 1) and its lock.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,47 +18,47 @@ use protocol::ids::{BrokerId, PartitionIndex, TopicPartition};
 
 const MAGIC: [u8; 8] = *b"CORELOGM";
 const VERSION: u32 = FORMAT_VERSION;
-/// That of a manifest that names another set of journals than the first: who does not know of sets
-/// would find none, and begin new ones.
+/// Manifest version for a journal set other than 0. Older releases must reject it, or they would
+/// find no journals and create new ones.
 const VERSION_WITH_SETS: u32 = 3;
-/// That of a directory whose cluster is at a later level of formats than the first: who does not know of levels cannot
-/// know what is in it.
+/// Manifest version for a format level above 1. Releases that predate format levels must reject it.
 const VERSION_WITH_LEVEL: u32 = 4;
 
-/// What a directory says of itself.
+/// The contents of a log directory's manifest file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// Whose it is.
+    /// The cluster and broker that own the directory.
     pub identity: Identity,
-    /// Made at random when the directory was first used.
+    /// The directory's UUID, generated when it was first used.
     pub directory: [u8; 16],
-    /// How many shard journals it holds.
+    /// Number of shard journals in the directory.
     pub shards: u32,
-    /// Which set of journals counts: there is a new one for each change of their number.
+    /// The current journal set. Each change of the shard count creates a new one (`docs/format.md`
+    /// 1.1).
     pub journal_set: u32,
-    /// The level of formats that the cluster is at, as far as this directory knows.
+    /// The cluster's format level, as last recorded in this directory (`docs/format.md` 1.2).
     pub formats: i16,
-    /// The last registration of the broker whose it is; 0 before the level that brought it.
+    /// The epoch of the broker's last registration. 0 below format level 2.
     pub registration: i64,
 }
 
-/// A log directory, held against other processes until dropped. Made once per process, before any
-/// shard opens its store.
+/// A log directory, locked against other processes until dropped. Open it once per process, before
+/// any shard opens its store.
 ///
-/// It may have another number of shards than the caller: see [`DataDir::set_shards`].
+/// Its shard count may differ from the caller's; see [`DataDir::set_shards`].
 pub struct DataDir {
-    /// What the directory says of itself.
+    /// The directory's manifest.
     pub manifest: Manifest,
     pub(crate) dir: PathBuf,
     _lock: DirectoryLock,
 }
 
-/// What [`DataDir::sweep`] moved.
+/// Counts of the entries that [`DataDir::sweep`] moved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Swept {
-    /// Partition directories, to `.stray`.
+    /// Partition directories moved to `.stray`.
     pub strays: u32,
-    /// Anything else, to `.lost`.
+    /// Other entries moved to `.lost`.
     pub lost: u32,
 }
 
@@ -71,21 +71,21 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenEr
     move |error| OpenError::Io { what, path, error }
 }
 
-/// Makes a directory and its missing parents, and their names durable.
+/// Creates a directory and its missing parents, and syncs their directory entries.
 ///
 /// # Errors
-/// [`OpenError::Io`].
+/// Returns [`OpenError::Io`] if a directory cannot be checked, created or synced.
 pub async fn make_durable_dir(world: &World, dir: &Path) -> Result<(), OpenError> {
     let disk = world.disk();
     let mut missing = Vec::new();
     for ancestor in dir.ancestors().filter(|it| !it.as_os_str().is_empty()) {
-        if disk.exists(ancestor).await.map_err(io_error("look for", ancestor))? {
+        if disk.exists(ancestor).await.map_err(io_error("check for", ancestor))? {
             break;
         }
         missing.push(ancestor);
     }
     disk.create_dir_all(dir).await.map_err(io_error("create", dir))?;
-    // The directory itself may be left from a start that was cut short.
+    // Always sync `dir`'s own entry: an interrupted start may have created it without syncing.
     missing.retain(|it| *it != dir);
     for made in missing.into_iter().rev().chain([dir]) {
         let parent = made.parent().filter(|it| !it.as_os_str().is_empty());
@@ -96,16 +96,17 @@ pub async fn make_durable_dir(world: &World, dir: &Path) -> Result<(), OpenError
 }
 
 impl DataDir {
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// Takes the directory for `identity`, making it for so many shards if it does not exist or is
-    /// empty.
+    /// Locks and opens the directory for `identity`. If it is missing or empty, initializes it for
+    /// `shards` shards.
     ///
     /// # Errors
-    /// It is in use, somebody else's, of another release, or not readable.
+    /// Fails if another process has locked it, it belongs to another cluster or broker, its format
+    /// is unsupported, its manifest is missing or corrupt, or an I/O operation fails.
     pub async fn open(
         world: &World,
         dir: &Path,
@@ -126,7 +127,7 @@ impl DataDir {
         let found = if names.iter().any(|name| name == "manifest") {
             let manifest = Manifest::read(world, dir).await?;
             manifest.check(identity)?;
-            // A start that was killed may have left a name that no sync covered.
+            // A killed process may have left unsynced directory entries.
             disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;
             remove_other_sets(&disk, dir, &names, manifest.journal_set).await?;
             Some(manifest)
@@ -152,24 +153,25 @@ impl DataDir {
         Ok(Self { manifest, dir: dir.to_owned(), _lock: lock })
     }
 
-    /// Removes the journals that [`DataDir::set_shards`] has replaced, if there are any. That takes a device half a second for a
-    /// gigabyte, and stores may be open meanwhile.
+    /// Deletes the journals that [`DataDir::set_shards`] replaced, if any. This takes about half a
+    /// second per gigabyte, and may run while stores are open.
     ///
     /// # Errors
-    /// The device failed; the next start tries again.
+    /// Fails on an I/O error. The next start retries.
     pub async fn remove_old_journals(world: &World, dir: &Path) -> Result<(), OpenError> {
         let (disk, manifest) = (world.disk(), Manifest::read(world, dir).await?);
         let names = disk.list(dir).await.map_err(io_error("list", dir))?;
         remove_other_sets(&disk, dir, &names, manifest.journal_set).await
     }
 
-    /// Moves partition directories that no journal knows, and other strangers among them, to
-    /// `.stray` and `.lost` (R14, R15). Nothing is deleted. Returns how many were moved.
+    /// Moves partition directories that are in no journal to `.stray`, and other unexpected entries
+    /// to `.lost` (`docs/format.md` 7, R14 and R15). Deletes nothing.
     ///
-    /// `known` are the partitions of all shards; call it once, after all of them have opened.
+    /// `known` must contain the partitions of all shards. Call this once, after all stores have
+    /// opened.
     ///
     /// # Errors
-    /// The device failed.
+    /// Fails if a directory cannot be listed, moved or synced.
     pub async fn sweep(
         world: &World,
         dir: &Path,
@@ -196,7 +198,7 @@ impl DataDir {
                 }
                 let kept = format!("{topic_name}.{name}");
                 let into = if id.is_some() { paths.stray() } else { paths.lost() };
-                tracing::warn!(kept, "a directory that no journal knows is set aside");
+                tracing::warn!(kept, "directory is in no journal; moving it to .stray or .lost");
                 move_into(&disk, &topic_dir.join(&name), &into, &kept).await?;
                 disk.sync_dir(&topic_dir).await?;
                 swept.strays += u32::from(id.is_some());
@@ -207,7 +209,7 @@ impl DataDir {
     }
 }
 
-/// Removes the journals that an interrupted change of their number left: those of other sets.
+/// Deletes the journals of all other sets, which a change of the shard count left behind.
 async fn remove_other_sets(
     disk: &Disk,
     dir: &Path,
@@ -229,7 +231,8 @@ impl Manifest {
     /// Reads a directory's manifest.
     ///
     /// # Errors
-    /// It is missing, damaged, or of another release.
+    /// Fails if it is missing, unreadable or corrupt, or has an unsupported version or format
+    /// level.
     pub async fn read(world: &World, dir: &Path) -> Result<Self, OpenError> {
         let path = manifest_path(dir);
         let page =
@@ -243,10 +246,11 @@ impl Manifest {
         Self::decode(&page)
     }
 
-    /// Notes what has been agreed on since the directory was opened, for whoever holds it; durable when it returns.
+    /// Durably updates the format level and registration epoch in the manifest. The caller must
+    /// hold the directory's lock.
     ///
     /// # Errors
-    /// The manifest cannot be read or written.
+    /// Fails if the manifest cannot be read or written.
     pub async fn note(
         world: &World,
         dir: &Path,
@@ -258,7 +262,7 @@ impl Manifest {
         if noted == found { Ok(()) } else { noted.write(&world.disk(), dir).await }
     }
 
-    /// Puts it in the place of the one before; durable when it returns.
+    /// Atomically and durably replaces the manifest file.
     pub(crate) async fn write(&self, disk: &Disk, dir: &Path) -> Result<(), OpenError> {
         let path = manifest_path(dir);
         disk.replace(&path, self.encode()).await.map_err(io_error("write", &path))
@@ -281,7 +285,7 @@ impl Manifest {
         }
     }
 
-    /// The first version that can say all of it.
+    /// The lowest format version that can represent this manifest.
     fn version(&self) -> u32 {
         match (self.formats, self.journal_set) {
             (formats::FIRST, 0) => VERSION,

@@ -1,18 +1,18 @@
-//! A segment's files: how batches are found in them and how their bytes are proven.
+//! Segment files: their names, their index, and iteration over their batches.
 
 pub(crate) mod index;
 pub(crate) mod walk;
 
-/// Which files a segment has.
+/// Identifies a segment's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentName {
     pub(crate) base: i64,
-    /// How often compaction wrote it anew.
+    /// How often compaction rewrote the segment.
     pub(crate) generation: u32,
 }
 
 impl SegmentName {
-    /// A segment as it was appended.
+    /// The name of a segment that was never compacted.
     pub(crate) const fn first(base: i64) -> Self {
         Self { base, generation: 0 }
     }
@@ -23,7 +23,7 @@ impl SegmentName {
         if self.generation == 0 { stem } else { format!("{stem}.{}", self.generation) }
     }
 
-    /// The segment whose files have this stem.
+    /// Parses a file stem, as produced by `stem`.
     pub(crate) fn parse(stem: &str) -> Option<Self> {
         let (base, generation) = match stem.split_once('.') {
             None => (stem, 0),
@@ -34,7 +34,7 @@ impl SegmentName {
     }
 }
 
-/// `<base offset>` as Kafka names files: twenty digits.
+/// Formats a base offset with twenty digits, as in Kafka's file names.
 pub(crate) fn file_stem(base: i64) -> String {
     format!("{base:020}")
 }

@@ -1,8 +1,8 @@
-//! A shard's store: its journal, and the logs it owns.
+//! [`Store`]: a shard's journal and the logs it owns.
 //!
 //! ```text
-//! Log::append ──▶ gathers ──▶ writer ──▶ ring file (O_DSYNC) ──▶ durable, tickets wake
-//!     │            (store/gather)  └──▶ segment, the direct way
+//! Log::append ──▶ pending groups ──▶ writer ──▶ ring file (O_DSYNC) ──▶ durable, waiters wake
+//!     │            (store/gather)         └──▶ segment (large runs are written directly)
 //!     └─▶ chunks ──▶ flusher ──▶ segment + index, synced ──▶ checkpoint, superblock ──▶ ring file free
 //! ```
 
@@ -56,16 +56,16 @@ use crate::store::gather::Gathers;
 use crate::store::ring::Ring;
 use crate::store::stats::Counters;
 
-/// A place in a shard's journal. Tickets are totally ordered per shard: what waits for the largest
-/// waits for all.
+/// Identifies the journal group that contains a change. Tickets of a shard are totally ordered:
+/// once one is durable, all earlier ones are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub(crate) u64);
 
-/// One shard's journal and logs. Clones share it. Belongs to one shard.
+/// One shard's journal and logs. Clones share the store. Tied to one shard.
 #[derive(Clone)]
 pub struct Store(pub(crate) Rc<Inner>);
 
-/// A chunk that may leave memory: log, segment base, where it starts.
+/// Identifies a cached chunk for eviction: (log id, segment base offset, start position).
 pub(crate) type CachedChunk = (u32, i64, u32);
 
 pub(crate) struct Inner {
@@ -78,7 +78,7 @@ pub(crate) struct Inner {
     pub(crate) memory: Memory,
     pub(crate) health: Health,
     pub(crate) logs: RefCell<BTreeMap<TopicPartition, Log>>,
-    /// Also those being deleted.
+    /// All logs by id, including those being deleted.
     pub(crate) by_id: RefCell<BTreeMap<u32, Log>>,
     /// Partitions whose files are being removed.
     pub(crate) going: RefCell<BTreeSet<TopicPartition>>,
@@ -86,9 +86,9 @@ pub(crate) struct Inner {
     pub(crate) catch_up: catch_up::CatchUp,
     pub(crate) files: OpenFiles,
     pub(crate) topic_dirs: RefCell<BTreeSet<[u8; 16]>>,
-    /// Idempotent producers that all logs together remember.
+    /// Number of producer states over all logs.
     pub(crate) producers: Cell<usize>,
-    /// One that was silent for longer is forgotten.
+    /// Producer state expires after this long without an append.
     pub(crate) producer_silence_max_ms: Cell<i64>,
     pub(crate) compaction: crate::compact::Progress,
     pub(crate) retention: schedule::Schedule,
@@ -98,15 +98,16 @@ pub(crate) struct Inner {
 /// The journal writer: the groups being collected or written, the ring files and the superblock.
 pub(crate) struct JournalState {
     pub(crate) gathers: RefCell<Gathers>,
-    /// Groups being written, in order.
+    /// Journal groups being written, in sequence order.
     pub(crate) flight: RefCell<VecDeque<Flying>>,
     pub(crate) ring: RefCell<Ring>,
     pub(crate) pace: pace::Pace,
     pub(crate) superblock: RefCell<Superblock>,
-    /// Of those who write it, one at a time.
+    /// Serializes superblock writes.
     pub(crate) superblock_turn: Semaphore,
     pub(crate) incarnation: Cell<u32>,
-    /// A checkpoint waits for groups below this: they may use the last free file.
+    /// A checkpoint is waiting for the groups below this sequence, so they may use the reserved
+    /// last ring file.
     pub(crate) reserved_below: Cell<u64>,
     pub(crate) growing: Cell<bool>,
     pub(crate) marker_due: Cell<bool>,
@@ -118,28 +119,28 @@ pub(crate) struct JournalState {
 pub(crate) struct Durability {
     /// Every group up to this sequence is durable.
     pub(crate) durable_sequence: Cell<u64>,
-    /// Every group that ends here or before is durable.
+    /// Every group that ends at or before this journal position is durable.
     pub(crate) durable_position: Cell<u64>,
-    /// How long the last group took to the disk.
+    /// Write latency of the most recent journal group.
     pub(crate) group_took: Cell<Duration>,
-    /// Tasks that wait for a ticket, in order of tickets.
+    /// Tasks that wait for a ticket, in ticket order.
     pub(crate) waiting: RefCell<VecDeque<(u64, Vec<std::task::Waker>)>>,
 }
 
 /// The log data held in memory, and the signals that drive flushing and backpressure.
 pub(crate) struct Memory {
-    /// Bytes in memory and journal only.
+    /// Bytes that are not yet flushed to segments.
     pub(crate) unflushed: Cell<u64>,
-    /// Capacity of all chunks of logs.
+    /// Total capacity of all cached chunks, in bytes.
     pub(crate) cached: Cell<u64>,
     pub(crate) cache_order: RefCell<VecDeque<CachedChunk>>,
-    /// Logs with bytes that are not flushed, by the ring generation of the oldest.
+    /// Logs with unflushed data, as (ring generation of the oldest unflushed byte, log id).
     pub(crate) dirty: RefCell<BTreeSet<(u64, u32)>>,
     pub(crate) reads: crate::log::disk::ReadCache,
-    /// Everything is to be flushed and checkpointed.
+    /// A full flush and checkpoint was requested.
     pub(crate) release_all: Cell<bool>,
     pub(crate) wake_flusher: Notify,
-    /// Room in memory, in the ring, or a group came back.
+    /// Notified when memory, ring space or disk space becomes available.
     pub(crate) room: Notify,
     pub(crate) landed: Notify,
     pub(crate) released: Notify,
@@ -148,25 +149,25 @@ pub(crate) struct Memory {
 /// Whether the store accepts writes: disk failure, full disk and shutdown.
 pub(crate) struct Health {
     pub(crate) fence: RefCell<Option<FenceReason>>,
-    /// The disk failed.
+    /// Notified when the store is fenced.
     pub(crate) fencing: Notify,
-    /// The file system had no room at the last attempt.
+    /// The last write failed because the file system was full.
     pub(crate) disk_full: Cell<bool>,
     pub(crate) closing: Cell<bool>,
-    /// Background tasks end.
+    /// Set when the background tasks must exit.
     pub(crate) stopped: Cell<bool>,
-    /// Rules applied since the start.
+    /// How often each recovery rule was applied since the store was opened.
     pub(crate) rules: Cell<[u32; Rule::ALL.len()]>,
 }
 
 impl Store {
-    /// Opens a shard's store: recovers the journal, and is ready to append when it returns.
+    /// Opens a shard's store and recovers its journal. The store accepts appends once this returns.
     ///
-    /// The directory must have a manifest: see [`crate::DataDir::open`].
+    /// The directory must have a manifest; see [`crate::DataDir::open`].
     ///
     /// # Errors
-    /// The directory is not fit or the journal cannot be recovered. Nothing acknowledged is
-    /// dropped to open it.
+    /// Fails if the configuration or the directory is invalid, or the journal cannot be recovered.
+    /// Acknowledged data is never discarded to make the open succeed.
     pub async fn open(
         world: World,
         config: StoreConfig,
@@ -174,10 +175,10 @@ impl Store {
         open::open(world, config).await
     }
 
-    /// Creates a log whose first offset is 0; durable when it returns.
+    /// Creates a log that starts at offset 0, and waits until that is durable.
     ///
     /// # Errors
-    /// It exists, or the directory is fenced.
+    /// Fails if the partition already has a log or files, or the store is fenced.
     pub async fn create(
         &self,
         partition: TopicPartition,
@@ -189,10 +190,11 @@ impl Store {
         Ok(log)
     }
 
-    /// Creates a log; it is durable when its [`Log::last_ticket`] is. For many at once.
+    /// Like [`Self::create`], without waiting, for creating many logs at once. The log is durable
+    /// once its [`Log::last_ticket`] is.
     ///
     /// # Errors
-    /// It exists, or the directory is fenced.
+    /// Fails if the partition already has a log or files, or the store is fenced.
     pub fn create_soon(
         &self,
         partition: TopicPartition,
@@ -224,29 +226,31 @@ impl Store {
         Ok(log)
     }
 
-    /// Deletes a log; it is gone for good when this returns, its files soon after.
+    /// Deletes a log and waits until that is durable. Its files are removed in the background.
     ///
     /// # Errors
-    /// There is no such log, or the directory is fenced.
+    /// Fails if there is no such log, or the store is fenced.
     pub async fn delete(&self, partition: TopicPartition) -> Result<(), StoreError> {
         let ticket = self.delete_soon(partition)?;
         Ok(self.durable(ticket).await?)
     }
 
-    /// Deletes a log; it is gone at once, and for good when the ticket is durable. See [`Self::has_files_of`].
+    /// Like [`Self::delete`], without waiting. The log disappears immediately, and the deletion is
+    /// durable once the ticket is. See also [`Self::has_files_of`].
     ///
     /// # Errors
-    /// There is no such log, or the directory is fenced.
+    /// Fails if there is no such log, or the store is fenced.
     pub fn delete_soon(&self, partition: TopicPartition) -> Result<Ticket, StoreError> {
         self.remove(partition, false)
     }
 
-    /// Takes a log away but keeps its directory in `.stray`, for an operator to look at (R15).
+    /// Removes a log but moves its directory to `.stray` for an operator to inspect
+    /// (`docs/format.md` 7, R15).
     ///
     /// # Errors
-    /// There is no such log, or the directory is fenced.
+    /// Fails if there is no such log, or the store is fenced.
     pub async fn stray(&self, partition: TopicPartition) -> Result<(), StoreError> {
-        // What is kept are files, and they must have what only the journal had.
+        // Only the files are kept, so flush the data that is still only in the journal.
         self.flush().await?;
         let ticket = self.remove(partition, true)?;
         Ok(self.durable(ticket).await?)
@@ -264,7 +268,8 @@ impl Store {
         let ticket = inner.say(&log, &Entry::Delete { log: log.id(), stray });
         let keeper = inner.clone();
         inner.world.spawn(runtime::TaskClass::Background, async move {
-            // If it does not become durable the next start finds the log, or removes it.
+            // If the deletion does not become durable, the next start either recovers the log or
+            // finishes deleting it.
             if keeper.durable(ticket.0).await.is_ok() {
                 keeper.remove_files(log).await;
             }
@@ -272,8 +277,9 @@ impl Store {
         Ok(ticket)
     }
 
-    /// Whether a partition has a log here, or had one whose files are not removed yet. The shards of a broker share the
-    /// directories of partitions: until none of them says so the partition must not be created on any.
+    /// Whether this store has a log for the partition, or is still removing its files. All shards
+    /// of a broker share the partition directories, so a partition must not be created on any shard
+    /// while this is true on one.
     pub fn has_files_of(&self, partition: TopicPartition) -> bool {
         self.0.logs.borrow().contains_key(&partition) || self.0.going.borrow().contains(&partition)
     }
@@ -283,7 +289,7 @@ impl Store {
         self.0.logs.borrow().get(&partition).cloned()
     }
 
-    /// All logs, in order of their partitions.
+    /// All logs, ordered by partition.
     pub fn logs(&self) -> Vec<Log> {
         self.0.logs.borrow().values().cloned().collect()
     }
@@ -293,25 +299,25 @@ impl Store {
         self.0.durability.durable_sequence.get() >= ticket.0
     }
 
-    /// Waits until everything up to the ticket is durable.
+    /// Waits until all changes up to the ticket are durable.
     ///
     /// # Errors
-    /// The directory is fenced: whether it is durable is not known and never will be.
+    /// Fails if the store is fenced or closed first. The changes may or may not be durable.
     pub async fn durable(&self, ticket: Ticket) -> Result<(), Fenced> {
         self.0.durable(ticket.0).await
     }
 
-    /// The newest ticket given out.
+    /// The most recently issued ticket.
     pub fn newest_ticket(&self) -> Ticket {
         Ticket(self.0.journal.gathers.borrow().next_sequence - 1)
     }
 
-    /// Why the store takes nothing more, if it does not.
+    /// Why the store is fenced, or `None` if it is not.
     pub fn fenced(&self) -> Option<FenceReason> {
         self.0.health.fence.borrow().clone()
     }
 
-    /// Waits until the store takes nothing more because its disk failed.
+    /// Waits until the store is fenced by a disk failure.
     pub async fn until_fenced(&self) -> FenceReason {
         loop {
             let fencing = self.0.health.fencing.notified();
@@ -322,11 +328,12 @@ impl Store {
         }
     }
 
-    /// Waits while more is in memory than there should be, or the file system is full. Whoever
-    /// appends after this in the same turn, one request's batches, is not refused for want of room.
+    /// Backpressure: waits while too much data is unflushed or the file system is full. If the
+    /// caller then appends one request's batches without yielding, they are not rejected as
+    /// [`crate::AppendError::Full`].
     ///
     /// # Errors
-    /// The directory is fenced.
+    /// Fails if the store is fenced or closing.
     pub async fn room(&self) -> Result<(), Fenced> {
         loop {
             let changed = self.0.memory.room.notified();
@@ -340,16 +347,16 @@ impl Store {
         }
     }
 
-    /// Whether appends are refused because the file system is full, not because the disk is slower
-    /// than they are.
+    /// Whether appends are rejected because the file system is full, as opposed to the disk being
+    /// too slow.
     pub fn is_disk_full(&self) -> bool {
         self.0.health.disk_full.get()
     }
 
-    /// Writes everything out, says that it did, and stops. The next start finds a clean mark.
+    /// Writes all pending journal groups and a clean shutdown marker, and stops the store.
     ///
     /// # Errors
-    /// The directory is fenced; then the next start is an unclean one.
+    /// Fails if the store is fenced. The next start is then an unclean one.
     pub async fn close(&self) -> Result<(), Fenced> {
         let inner = &self.0;
         inner.health.closing.set(true);
@@ -374,71 +381,70 @@ impl Store {
         outcome
     }
 
-    /// How often each recovery rule was applied, at the start and since, in the order of
+    /// How often each recovery rule was applied, during and since recovery, in the order of
     /// [`Rule::ALL`].
     pub fn rules(&self) -> [u32; Rule::ALL.len()] {
         self.0.health.rules.get()
     }
 
-    /// What the store did so far.
+    /// The store's counters and gauges.
     pub fn stats(&self) -> StoreStats {
         self.0.stats()
     }
 
-    /// The time passes: closes segments that are old, removes those below the log start, forgets
-    /// producers; and removes what retention lets go, at its own interval or when the disk fills up. Call it
-    /// every few seconds; it hands over in between.
+    /// Runs periodic maintenance: rolls old segments, deletes segments below the log start offset
+    /// and expires producers. Applies time and size retention at its own interval, or sooner when
+    /// the disk is filling up. Call it every few seconds; it yields between logs.
     ///
     /// # Errors
-    /// The directory is fenced.
+    /// Fails if the store is fenced or closing.
     pub async fn tick(&self, now_ms: i64) -> Result<(), Fenced> {
         self.0.tick(now_ms).await
     }
 
-    /// Changes what compaction may use. A pass that runs keeps the memory it has.
+    /// Changes the compaction limits. A running pass keeps its current key map.
     pub fn limit_compaction(&self, limits: CompactionLimits) {
         self.0.compaction.limits.set(limits);
     }
 
-    /// Compacts the log that needs it most, if one does; returns whether one did. Call it again at
-    /// once if so, and else after a while. It works in small pieces and rests while there are
-    /// appends; run it as a background task. While one call runs, another one does nothing.
+    /// Compacts the log that most needs it, and returns whether a pass completed. If so, call it
+    /// again immediately; otherwise wait first. Run it as a background task: it works in small
+    /// steps and pauses while clients append. A concurrent call does nothing.
     ///
     /// # Errors
-    /// The directory is fenced.
+    /// Fails if the store is fenced or closing.
     pub async fn compact(&self, now_ms: i64) -> Result<bool, Fenced> {
         self.0.compact(now_ms).await
     }
 
-    /// Writes all bytes to the segments and takes a checkpoint, as before a file of the ring is
-    /// used again.
+    /// Flushes all logs to their segments and takes a checkpoint.
     ///
     /// # Errors
-    /// The directory is fenced.
+    /// Fails if the store is fenced or stopped.
     pub async fn flush(&self) -> Result<(), Fenced> {
         self.0.flush_all().await
     }
 }
 
 impl Inner {
-    /// Nothing more is taken.
+    /// Whether the store is closing or fenced.
     pub(crate) fn refuses(&self) -> bool {
         self.health.closing.get() || self.health.fence.borrow().is_some()
     }
 
-    /// Whether appends need not wait.
+    /// Whether appends can proceed without backpressure.
     pub(crate) fn has_room(&self) -> bool {
         self.memory.unflushed.get() < self.config.unflushed_bytes && !self.health.disk_full.get()
     }
 
-    /// Whether an append is refused. Those who wait for room first go beyond the limit by what one
-    /// of them brings; this is for those who cannot wait, and for a disk that lets nobody in.
+    /// Whether appends are rejected. Callers that wait for capacity exceed the soft limit by at
+    /// most one request; this hard limit applies to callers that cannot wait, and to a full disk.
     pub(crate) fn is_full(&self) -> bool {
         let limit = self.config.unflushed_bytes.saturating_add(self.config.request_bytes);
         self.memory.unflushed.get() >= limit || self.health.disk_full.get()
     }
 
-    /// Adds an entry for a log; returns its ticket.
+    /// Queues a journal entry for a log and returns its ticket.
     pub(crate) fn say(&self, log: &Log, entry: &Entry<'_>) -> Ticket {
         let mut bytes = Vec::new();
         entry.encode(&mut bytes);
@@ -449,7 +455,7 @@ impl Inner {
         Ticket(sequence)
     }
 
-    /// The disk failed: nothing more is believed of it, everybody who waits is told.
+    /// Fences the store after a disk failure: rejects all further writes and wakes all waiters.
     pub(crate) fn fence(&self, what: &'static str, error: io::Error) {
         if self.health.fence.borrow().is_some() {
             return;
@@ -460,13 +466,13 @@ impl Inner {
         self.wake_everyone();
     }
 
-    /// Background tasks end; whoever waits is woken.
+    /// Stops the background tasks and wakes all waiters.
     pub(crate) fn stop(&self) {
         self.health.stopped.set(true);
         self.wake_everyone();
     }
 
-    /// Whether background tasks should end.
+    /// Whether the store is stopped or fenced, so that background tasks must exit.
     pub(crate) fn ends(&self) -> bool {
         self.health.stopped.get() || self.health.fence.borrow().is_some()
     }

@@ -1,4 +1,4 @@
-//! What happens to members of the cluster under load, one fault at a time.
+//! Injects faults into a cluster under load, one at a time.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,28 +13,30 @@ use tests::seeded::Seeded;
 use crate::cuts::Lost;
 use crate::{FAULTS, Fault, WITHIN, damage, emptied, replicas, say, sockets};
 
-/// A fault comes at a random moment within this time after every partition took a record.
+/// A fault is injected at a random time up to this long after every partition has accepted a
+/// record.
 const MOMENT_MS: u64 = 500;
-/// A broker that recovers is killed again within this time, so many times at most.
+/// A recovering broker is killed again within this time, up to `KILLS_IN_RECOVERY` times.
 const RECOVERY_MS: u64 = 500;
 const KILLS_IN_RECOVERY: u64 = 5;
-/// How often all connections are reset, and the time in between.
+/// How many times all connections are reset, `RESETS_APART` apart.
 const RESETS: u32 = 10;
 const RESETS_APART: Duration = Duration::from_millis(200);
 
-/// A cluster, its load, and the seed that decides what happens to them.
+/// A cluster, its load, and the seeded generator that chooses the faults.
 pub(crate) struct Attack {
     pub(crate) cluster: Cluster,
     pub(crate) load: Load,
     pub(crate) seeded: Seeded,
     pub(crate) spec: Spec,
     pub(crate) dir: PathBuf,
-    /// Faults may come while replicas still lag behind from the one before.
+    /// Whether a fault may be injected while replicas still lag from the previous one.
     pub(crate) is_hasty: bool,
 }
 
 impl Attack {
-    /// An endless row of faults, of those that are `wanted` or of all: each kind comes once before any comes again.
+    /// An endless sequence of the `wanted` faults, or of all faults. Each kind occurs once before
+    /// any repeats.
     pub(crate) fn choose(&mut self, wanted: &[Fault]) -> impl Iterator<Item = Fault> + use<> {
         let mut kinds = wanted.to_vec();
         if kinds.is_empty() {
@@ -43,7 +45,7 @@ impl Attack {
                 say("not run: F33, this kernel or user cannot reset connections (ss -K)");
                 kinds.retain(|kind| *kind != Fault::Reset);
             }
-            // Members that share loopback cannot be cut off from each other.
+            // Nodes that share the loopback interface cannot be partitioned from each other.
             kinds.retain(|kind| self.cluster.can_be_cut() || !kind.needs_hosts());
             for at in (1..kinds.len()).rev() {
                 kinds.swap(at, self.below(at + 1));
@@ -52,7 +54,7 @@ impl Attack {
         kinds.into_iter().cycle()
     }
 
-    /// One fault under load, after which every partition takes records again.
+    /// Injects one fault under load and waits until every partition accepts records again.
     pub(crate) fn strike(&mut self, fault: Fault) -> io::Result<()> {
         if !self.is_hasty || fault.needs_whole_cluster() {
             self.cluster.await_layout(WITHIN, Partition::is_whole)?;
@@ -80,7 +82,7 @@ impl Attack {
                 self.spread()
             }
             Fault::KillBrokers => {
-                // All of them first: the time between two of them is a signal's.
+                // Signal all brokers first, so that they die almost simultaneously.
                 self.cluster.brokers.iter().try_for_each(|broker| broker.signal("KILL"))?;
                 self.cluster.brokers.iter_mut().try_for_each(Member::kill)?;
                 self.cluster.brokers.iter_mut().try_for_each(Member::launch)?;
@@ -141,7 +143,8 @@ impl Attack {
         self.cluster.brokers[at].start()
     }
 
-    /// Has a broker stand still until others lead what it led: it must come back as one that was replaced.
+    /// Pauses a broker until its partitions have new leaders, so that it resumes as a deposed
+    /// leader.
     fn pause(&mut self, at: usize) -> io::Result<()> {
         let id = self.id(at);
         self.cluster.brokers[at].pause()?;
@@ -152,7 +155,8 @@ impl Attack {
         let [second, third] = [1, 2].map(|more| (first + more) % self.cluster.brokers.len());
         self.pause(first)?;
         self.load.await_everywhere(WITHIN)?;
-        // The only one awake is now the one that lacks what the others have acknowledged meanwhile.
+        // The only running broker is then the one that lacks the records acknowledged in the
+        // meantime.
         self.cluster.brokers[third].kill()?;
         self.cluster.brokers[second].pause()?;
         self.cluster.brokers[first].resume()?;
@@ -167,7 +171,7 @@ impl Attack {
         self.cluster.brokers[first].kill()?;
         self.load.await_everywhere(WITHIN)?;
         self.cluster.brokers[second].kill()?;
-        // Else the first one is back in the set before the second one has left it.
+        // Otherwise the first broker could rejoin the ISR before the second has left it.
         let gone = self.id(second);
         self.cluster.await_layout(WITHIN, |it| !it.in_sync.contains(&gone))?;
         self.cluster.brokers[first].start()?;
@@ -180,7 +184,7 @@ impl Attack {
             self.cluster.brokers[at].stop()?;
             self.load.await_everywhere(WITHIN)?;
             self.cluster.brokers[at].start()?;
-            // So does whoever updates a cluster: the next one goes when this one is ready.
+            // As in a rolling upgrade, stop the next broker only when this one is ready.
             self.cluster.brokers[at].plan.await_readiness(true, WITHIN)?;
         }
         for at in 0..self.cluster.coordinators.len() {
@@ -191,31 +195,31 @@ impl Attack {
         Ok(())
     }
 
-    /// Kills a broker, does something to its files, and starts it again: it must be filled by the others.
+    /// Kills a broker, damages its files and restarts it. It must recover from the other replicas.
     fn damage(
         &mut self,
         at: usize,
         harm: impl Fn(&Path, &mut Seeded) -> io::Result<()>,
     ) -> io::Result<()> {
         let broker = &mut self.cluster.brokers[at];
-        // At first everything is in the journal only.
+        // Initially all data is only in the journal.
         damage::await_segments(&broker.plan.dir, WITHIN)?;
         broker.kill()?;
         harm(&broker.plan.dir, &mut self.seeded)?;
         if let Some(refusal) = broker.start_or_refuse()? {
-            // What an operator does then.
-            say(&format!("  broker {} starts anew: {refusal}", broker.id));
+            // Wipe the directory, as an operator would.
+            say(&format!("  broker {} restarts with an empty directory: {refusal}", broker.id));
             emptied(&broker.plan.dir)?;
             broker.start()?;
         }
         self.cluster.await_layout(WITHIN, Partition::is_whole)?;
-        // Damage that nobody has read yet must not meet the next fault.
+        // Read everything, so that undetected damage does not overlap with the next fault.
         let id = self.id(at);
         replicas::read_from(&self.cluster, &self.spec, &self.dir, id)?;
         self.spread()
     }
 
-    /// Has every broker lead its share.
+    /// Distributes leadership evenly across the brokers.
     pub(crate) fn spread(&self) -> io::Result<()> {
         self.cluster.prefer(WITHIN, |it| {
             let mut replicas = it.replicas.clone();
@@ -226,7 +230,7 @@ impl Attack {
         })
     }
 
-    /// Who leads most partitions.
+    /// The index of the broker that leads the most partitions.
     pub(crate) fn busiest(&self) -> io::Result<usize> {
         let layout = self.cluster.layout()?;
         let led = |at: &usize| layout.iter().filter(|it| it.leader == self.id(*at)).count();
@@ -241,7 +245,7 @@ impl Attack {
         usize::try_from(self.seeded.below(end as u64)).unwrap_or(0)
     }
 
-    /// Lets a random time pass: the moment of a fault is what the test is about.
+    /// Sleeps for a random time, because the test must vary when a fault occurs.
     fn wait_up_to(&mut self, milliseconds: u64) {
         thread::sleep(Duration::from_millis(self.seeded.below(milliseconds)));
     }

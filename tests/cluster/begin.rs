@@ -1,6 +1,7 @@
-//! A broker started by `corelog dev` becomes a cluster under load, and then loses the machine that it began with.
+//! A broker started with `corelog dev` grows into a cluster under load and then loses its original
+//! machine.
 //!
-//! It is done with the commands of `docs/operations.md`, and no client may notice.
+//! The test uses the commands from `docs/operations.md`. Clients must see no errors.
 
 use std::io;
 
@@ -10,7 +11,7 @@ use tests::layout::Partition;
 use crate::attack::Attack;
 use crate::{WITHIN, say};
 
-/// What happens, as `ci/faults` counts it.
+/// The event names that `ci/faults` counts.
 pub(crate) const MARKS: [&str; 2] =
     ["one broker becomes a cluster", "the machine that a cluster began with is lost"];
 
@@ -29,10 +30,10 @@ pub(crate) fn become_a_cluster(attack: &mut Attack) -> io::Result<()> {
     say(attack.cluster.command(&["describe"])?.trim_end());
 
     attack.cluster.brokers[0].kill()?;
-    // Every partition takes records without it.
+    // Every partition must accept records without the first broker.
     attack.load.await_everywhere(WITHIN)?;
     attack.cluster.await_layout(WITHIN, |it| it.leader > 1 && it.in_sync.len() == 2)?;
-    // It will not come back.
+    // The first broker is gone permanently, so remove it.
     attack.cluster.command(&["reassign", "--drain", "1", "--replication-factor", "2"])?;
     say(attack.cluster.command(&["remove-coordinator", "1"])?.trim_end());
     attack.cluster.await_layout(WITHIN, |it| it.is_whole() && !it.replicas.contains(&1))?;

@@ -1,4 +1,4 @@
-//! Members that do not hear each other, while clients still reach all of them.
+//! Network partitions between cluster nodes. Clients can still reach every node.
 
 use std::io;
 
@@ -8,19 +8,19 @@ use tests::network::Host;
 use crate::WITHIN;
 use crate::attack::Attack;
 
-/// What no longer arrives when a member is cut off.
+/// Which traffic of an isolated node is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lost {
     Everything,
-    /// What it sends.
+    /// Outbound traffic.
     Sent,
-    /// What it is sent.
+    /// Inbound traffic.
     Received,
 }
 
 impl Attack {
-    /// Cuts off the broker that leads most partitions, until others lead them. It may still believe that it leads, and so
-    /// may the clients that ask it.
+    /// Isolates the broker that leads the most partitions until they have new leaders. It may still
+    /// act as their leader towards clients.
     pub(crate) fn cut_off_leader(&mut self, lost: Lost) -> io::Result<()> {
         let at = self.busiest()?;
         let id = self.cluster.brokers[at].id;
@@ -31,7 +31,7 @@ impl Attack {
         self.cluster.mend(&ways)
     }
 
-    /// Cuts off a coordinator. The others must still decide: partitions get other leaders meanwhile.
+    /// Isolates a coordinator and checks that the others can still move partition leadership.
     pub(crate) fn cut_off_coordinator(&mut self) -> io::Result<()> {
         let at = self.below(self.cluster.coordinators.len());
         let ways = self.ways(&self.cluster.coordinators[at].plan.host, Lost::Everything);
@@ -47,8 +47,8 @@ impl Attack {
         self.spread()
     }
 
-    /// Has a broker and the next one not see each other. Everybody else sees both, so neither may be replaced for it; each
-    /// loses its copies of what the other leads.
+    /// Partitions a broker from the next one. Both still reach all other nodes, so neither may be
+    /// fenced, but each drops out of the ISRs of the other's partitions.
     pub(crate) fn estrange(&mut self, first: usize) -> io::Result<()> {
         let second = (first + 1) % self.cluster.brokers.len();
         let [one, other] = [first, second].map(|at| &self.cluster.brokers[at]);
@@ -64,7 +64,7 @@ impl Attack {
         self.cluster.mend(&ways)
     }
 
-    /// The ways between a host and all others.
+    /// The directed links between `host` and all other hosts whose traffic is dropped.
     fn ways(&self, host: &Host, lost: Lost) -> Vec<Way> {
         let members = self.cluster.coordinators.iter().chain(&self.cluster.brokers);
         let others = members.map(|member| &member.plan.host).filter(|other| *other != host);

@@ -1,4 +1,4 @@
-//! What disks do to the files of a broker that does not run; `docs/format.md` says what they are.
+//! Corrupts the files of a stopped broker. `docs/format.md` describes these files.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 use tests::seeded::Seeded;
 
 const BLOCK: usize = 4096;
-/// So many bits are flipped at most.
+/// Maximum number of bits to flip.
 const FLIPS_MAX: u64 = 8;
-/// So much of a file's end is lost at most.
+/// Maximum number of bytes to truncate from a file.
 const CUT_MAX: u64 = 1 << 20;
-/// Of 100 files that are cut short, so many are the journal's: the broker then refuses its directory.
+/// Percentage of truncations that hit the journal, after which the broker rejects its directory.
 const JOURNAL_CUTS: u64 = 20;
 
-/// Nobody tells when a running broker writes to its segments: they are looked at again after this time.
+/// Polling interval, since a broker does not report when it writes its segments.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Waits until the segments of a broker hold something.
+/// Waits until a broker's segments contain data.
 pub(crate) fn await_segments(dir: &Path, limit: Duration) -> io::Result<()> {
     let deadline = Instant::now() + limit;
     while segments(dir)?.iter().all(|file| !fs::read(file).is_ok_and(|bytes| is_used(&bytes))) {
@@ -40,7 +40,7 @@ pub(crate) fn flip_journal(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
     flip(&journal(dir)?, seeded)
 }
 
-/// Cuts a file somewhere in the last MiB of what it holds.
+/// Truncates a file within the last MiB of its data.
 pub(crate) fn cut_short(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
     let of_journal = seeded.chance(JOURNAL_CUTS);
     let files = if of_journal { journal(dir)? } else { segments(dir)? };
@@ -52,7 +52,7 @@ pub(crate) fn cut_short(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
 fn flip(files: &[PathBuf], seeded: &mut Seeded) -> io::Result<()> {
     for _ in 0..=seeded.below(FLIPS_MAX) {
         let (file, bytes) = any_in_use(files, seeded)?;
-        // Blocks of zeros were never used: nothing would be damaged.
+        // Skip all-zero blocks: they are unused, so flipping them would damage nothing.
         let used: Vec<usize> = (0..bytes.len())
             .step_by(BLOCK)
             .filter(|at| is_used(&bytes[*at..bytes.len().min(at + BLOCK)]))
@@ -65,7 +65,7 @@ fn flip(files: &[PathBuf], seeded: &mut Seeded) -> io::Result<()> {
     Ok(())
 }
 
-/// One of the files that hold something, and what is in it.
+/// Picks a file that contains data and returns its path and contents.
 fn any_in_use(files: &[PathBuf], seeded: &mut Seeded) -> io::Result<(PathBuf, Vec<u8>)> {
     let first = below(seeded, files.len());
     for file in files[first..].iter().chain(&files[..first]) {
@@ -89,7 +89,8 @@ fn journal(dir: &Path) -> io::Result<Vec<PathBuf>> {
     files_below(&dir.join("shards"), |name| name.starts_with("ring-"))
 }
 
-/// In an order that does not depend on the file system.
+/// Lists the matching files under `dir`, sorted so that the order does not depend on the file
+/// system.
 fn files_below(dir: &Path, wanted: fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {

@@ -1,51 +1,52 @@
-//! The kinds of faults, with their numbers in the table of `docs/reliability.md`.
+//! The kinds of faults, with their numbers in the fault matrix of `docs/reliability.md`.
 
-/// What happens to members.
+/// A fault to inject into cluster nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Fault {
-    /// The broker that leads most partitions is killed, and started again once the others go on.
+    /// Kill the broker that leads the most partitions, and restart it once the others have taken
+    /// over.
     KillLeader,
-    /// The same with a broker that leads none.
+    /// Kill a broker that leads no partitions, and restart it.
     KillFollower,
-    /// Every broker is killed at the same instant.
+    /// Kill all brokers simultaneously.
     KillBrokers,
-    /// A broker is killed, and up to five times again while it recovers.
+    /// Kill a broker, then up to five more times while it recovers.
     KillAgain,
-    /// A coordinator is killed.
+    /// Kill a coordinator.
     KillCoordinator,
-    /// All coordinators are killed: leaders must go on without them.
+    /// Kill all coordinators. Partition leaders must keep working without them.
     KillCoordinators,
-    /// The broker that leads most partitions stands still until others lead them, and then goes on.
+    /// Pause the broker that leads the most partitions until they have new leaders, then resume it.
     PauseBroker,
-    /// One broker stands still, then another, and while it does the third is killed.
+    /// Pause one broker, then another, and kill the third in the meantime.
     PauseInTurn,
-    /// Two brokers are killed, one after the other; the first one comes back, and both who live must go on.
+    /// Kill two brokers in turn and restart the first. The two live brokers must make progress.
     ReturnOne,
-    /// Every broker and every coordinator is asked to stop and started again, one after another.
+    /// Perform a graceful rolling restart of all brokers and coordinators.
     RestartAll,
-    /// Bits are flipped in the segments of a broker that was killed.
+    /// Kill a broker and flip bits in its segments.
     FlipSegments,
-    /// Bits are flipped in its journal.
+    /// Kill a broker and flip bits in its journal.
     FlipJournal,
-    /// A file of a broker that was killed loses its end.
+    /// Kill a broker and truncate one of its files.
     CutShort,
-    /// A broker comes back with an empty disk.
+    /// Restart a broker with an empty disk.
     Wipe,
-    /// The broker that leads most partitions and all other members do not hear each other.
+    /// Isolate the broker that leads the most partitions from all other nodes.
     Isolate,
-    /// A coordinator and all other members do not hear each other.
+    /// Isolate a coordinator from all other nodes.
     IsolateCoordinator,
-    /// The broker that leads most partitions does not hear the other members.
+    /// Drop traffic from other nodes to the broker that leads the most partitions.
     Deafen,
-    /// The other members do not hear the broker that leads most partitions.
+    /// Drop traffic to other nodes from the broker that leads the most partitions.
     Mute,
-    /// Two brokers do not hear each other.
+    /// Partition two brokers from each other.
     Estrange,
-    /// All connections of all members are reset, several times a second.
+    /// Reset all connections of all nodes several times per second.
     Reset,
 }
 
-/// What a run has if nothing else is said.
+/// The default set of faults.
 pub(crate) const FAULTS: &[Fault] = &[
     Fault::KillLeader,
     Fault::KillFollower,
@@ -70,21 +71,21 @@ pub(crate) const FAULTS: &[Fault] = &[
 ];
 
 impl Fault {
-    /// Whether it must not come before every replica is in sync: of disks only one may fail at a time.
+    /// Whether all replicas must be in sync before this fault. Only one disk may fail at a time.
     pub(crate) fn needs_whole_cluster(self) -> bool {
         let on_disks = [Self::FlipSegments, Self::FlipJournal, Self::CutShort, Self::Wipe];
-        // An operator who restarts everybody looks before each step, too.
+        // An operator doing a rolling restart also checks the cluster before each step.
         self == Self::RestartAll || on_disks.contains(&self)
     }
 
-    /// Whether members need hosts of their own for it.
+    /// Whether this fault requires each node to have its own host.
     pub(crate) fn needs_hosts(self) -> bool {
         let between_hosts =
             [Self::Isolate, Self::IsolateCoordinator, Self::Deafen, Self::Mute, Self::Estrange];
         between_hosts.contains(&self)
     }
 
-    /// Its number, and what happens, as `ci/faults` counts it.
+    /// The fault's number and description, as counted by `ci/faults`.
     pub(crate) fn name(self) -> (&'static str, &'static str) {
         match self {
             Self::KillLeader => ("F1", "a leader is killed"),
@@ -93,18 +94,18 @@ impl Fault {
             Self::KillAgain => ("F5", "a broker is killed while it recovers"),
             Self::KillCoordinator => ("F6", "a coordinator is killed"),
             Self::KillCoordinators => ("F6", "all coordinators are killed"),
-            Self::PauseBroker => ("F7", "a leader stands still"),
-            Self::PauseInTurn => ("F8", "two brokers stand still in turn, the third is killed"),
+            Self::PauseBroker => ("F7", "a leader is paused"),
+            Self::PauseInTurn => ("F8", "two brokers are paused in turn, the third is killed"),
             Self::ReturnOne => ("F8", "one of two dead brokers comes back"),
-            Self::RestartAll => ("F9", "everybody is restarted in turn"),
+            Self::RestartAll => ("F9", "all nodes are restarted in turn"),
             Self::FlipSegments => ("F18", "bits flip in a broker's segments"),
             Self::FlipJournal => ("F19", "bits flip in a broker's journal"),
             Self::CutShort => ("F23", "a broker's file loses its end"),
             Self::Wipe => ("F28", "a broker's disk is empty"),
             Self::Isolate => ("F29", "a broker is cut off"),
             Self::IsolateCoordinator => ("F29", "a coordinator is cut off"),
-            Self::Deafen => ("F30", "a broker hears nobody"),
-            Self::Mute => ("F30", "nobody hears a broker"),
+            Self::Deafen => ("F30", "a broker's inbound traffic is dropped"),
+            Self::Mute => ("F30", "a broker's outbound traffic is dropped"),
             Self::Estrange => ("F31", "two brokers do not see each other"),
             Self::Reset => ("F33", "all connections are reset"),
         }

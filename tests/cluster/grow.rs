@@ -1,6 +1,7 @@
-//! A broker joins a cluster under load and takes its share; then an old one gives up all it has, and goes.
+//! A broker joins a cluster under load and takes its share of partitions; then an old broker is
+//! drained and removed.
 //!
-//! It is done with `corelog cluster`, as an operator does it, and no client may notice.
+//! The test uses `corelog cluster`, as an operator would. Clients must see no errors.
 
 use std::io;
 use std::thread;
@@ -12,14 +13,14 @@ use tests::layout::Partition;
 use crate::attack::Attack;
 use crate::{WITHIN, say};
 
-/// `corelog cluster describe` asks every broker that the cluster lists, and fails as long as one that has gone is
-/// among them.
+/// Retry interval for `corelog cluster describe`, which contacts every listed broker and fails
+/// while a stopped one is still listed.
 const DESCRIBE_AGAIN: Duration = Duration::from_millis(200);
 
-/// What the newcomer may copy in a second.
+/// The replication throttle for the new broker, per second.
 const RATE: &str = "32MiB";
 
-/// What happens, as `ci/faults` counts it.
+/// The event names that `ci/faults` counts.
 pub(crate) const MARKS: [&str; 2] =
     ["a broker joins and takes load", "a broker is emptied and leaves"];
 
@@ -53,7 +54,7 @@ pub(crate) fn grow_and_shrink(attack: &mut Attack) -> io::Result<()> {
     Ok(())
 }
 
-/// Partitions, leaderships and bytes of each broker, as operators see them.
+/// The table of partitions, leaders and bytes per broker from `corelog cluster describe`.
 fn balance(cluster: &Cluster) -> io::Result<String> {
     let deadline = Instant::now() + WITHIN;
     let text = loop {

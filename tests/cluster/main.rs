@@ -1,9 +1,11 @@
-//! A cluster under load while its members fail: three coordinators, three brokers, three replicas.
+//! Fault injection on a real cluster under load: three coordinators, three brokers, replication
+//! factor 3.
 //!
-//! Writers with `acks=all` and live consumers of several client libraries go on through every fault; while a member is
-//! down, each partition must take records. In the end a fresh consumer reads everything: nothing acknowledged may be
-//! lost, doubled (with idempotence) or reordered, and every replica must have the same. With `--grow` nothing fails:
-//! a broker joins and another leaves. With `--begin` there is one broker at first.
+//! Producers with `acks=all` and consumers from several client libraries run through every fault,
+//! and each partition must accept records while a node is down. Finally a fresh consumer reads
+//! everything: no acknowledged record may be lost, duplicated (with idempotence) or reordered, and
+//! all replicas must be identical. With `--grow` there are no faults; one broker joins and another
+//! leaves. With `--begin` the cluster starts as a single broker.
 
 mod attack;
 mod begin;
@@ -35,58 +37,62 @@ use tests::seeded::Seeded;
 use attack::Attack;
 use fault::{FAULTS, Fault};
 
-/// How long anything may take that must happen. It takes seconds; machines on which tests run are slow and busy.
+/// Timeout for every expected event. Events normally take seconds, but test machines are slow and
+/// busy.
 const WITHIN: Duration = Duration::from_secs(90);
-/// So many sends must be acknowledged in each round, or the run proves little.
+/// Minimum number of acknowledged sends per round for the run to be meaningful.
 const PROGRESS: u64 = 200;
-/// How long clients wait for an answer. Left alone they wait up to 20 s (franz-go) and 60 s (librdkafka) for a broker
-/// that stands still, whoever leads meanwhile, and send nothing else once their buffers are full. Who wants to fail
-/// over sooner sets this; it must be longer than the controller's patience (2 s), during which no answer can come.
+/// The clients' request timeout. By default they wait up to 20 s (franz-go) or 60 s (librdkafka)
+/// for a paused broker, even if leadership has moved, and send nothing else once their buffers are
+/// full. A shorter timeout speeds up failover, but it must exceed the broker session timeout (2 s),
+/// during which no response can arrive.
 const REQUEST_TIMEOUT_MS: u32 = 6_000;
-/// Payloads and segments of a size that gives each broker sealed segments to damage within seconds.
+/// Payload and segment sizes chosen so that each broker has sealed segments to damage within
+/// seconds.
 const SIZE: u32 = 3_000;
 const SEGMENT_BYTES: u32 = 1 << 20;
 
 #[derive(Debug, Parser)]
 #[command(
     name = "cluster",
-    about = "Members of a cluster fail under load: nothing acknowledged may be lost"
+    about = "Injects faults into a cluster under load and checks that no acknowledged record is lost"
 )]
 struct Options {
-    /// How many faults there are.
+    /// Number of faults to inject.
     #[arg(long, default_value_t = 10)]
     rounds: u64,
-    /// Only faults of these kinds; see `--help` of the values.
+    /// Inject only these kinds of faults.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// Let nothing fail: a fourth broker joins and takes load, then an old one is emptied and stopped.
+    /// Inject no faults: add a fourth broker, then drain and stop an old one.
     #[arg(long, conflicts_with_all = ["rounds", "faults"])]
     grow: bool,
-    /// Begin with one broker, have it become a cluster, and kill it.
+    /// Start with one broker, grow it into a cluster, and kill the original broker.
     #[arg(long, conflicts_with_all = ["rounds", "faults", "grow", "hosts"])]
     begin: bool,
-    /// Begin with this older program; upgrade member by member, go back, upgrade again and finalize.
+    /// Start with this older binary, do a rolling upgrade, roll back, upgrade again and finalize.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["rounds", "faults", "grow", "begin", "hosts"])]
     older: Option<PathBuf>,
-    /// Give each member a host of its own, and cut the ways between them, too. Needs network namespaces.
+    /// Give each node its own host and also inject network partitions. Requires network namespaces.
     #[arg(long)]
     hosts: bool,
-    /// Decides the faults and their moments; random when absent, and printed.
+    /// Seed for the faults and their timing. Chosen at random and printed if omitted.
     #[arg(long)]
     seed: Option<u64>,
-    /// Shards of each broker.
+    /// Number of shards per broker.
     #[arg(long, default_value_t = 1)]
     shards: u32,
-    /// Fail if a partition stood still for longer than so many milliseconds. For quiet machines.
+    /// Fail if a partition has no acknowledgement for longer than this many milliseconds. For idle
+    /// machines.
     #[arg(long)]
     gap_max: Option<u64>,
-    /// How long clients wait for an answer, in milliseconds; 0 leaves them as they come.
+    /// The clients' request timeout in milliseconds; 0 keeps their defaults.
     #[arg(long, default_value_t = REQUEST_TIMEOUT_MS)]
     request_timeout: u32,
-    /// Let faults come while replicas still lag behind from the one before.
+    /// Inject faults even while replicas still lag from the previous one.
     #[arg(long)]
     hasty: bool,
-    /// Keep the data and the histories.
+    /// Keep the data directories and histories.
     #[arg(long)]
     keep: bool,
 }
@@ -103,7 +109,7 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if standard output is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
@@ -129,7 +135,7 @@ fn run(options: &Options) -> io::Result<bool> {
             Shape { coordinators: 3, brokers: 3, arguments, program, network, ..Shape::default() };
         Cluster::start(&dir, shape, &mut seeded)?
     };
-    // Those that do not run yet are among them.
+    // Includes brokers that have not been started yet.
     let bootstrap: Vec<String> = cluster.brokers.iter().map(|it| it.plan.bootstrap()).collect();
     let (replicas, in_sync_min) = if options.begin { (1, 1) } else { (3, 2) };
     let spec = Spec::mixed(bootstrap.join(","), &dir).acks_all().replicated(replicas, in_sync_min);
@@ -139,7 +145,7 @@ fn run(options: &Options) -> io::Result<bool> {
     let is_hasty = options.hasty;
     let mut attack = Attack { cluster, load, seeded, spec, dir: dir.clone(), is_hasty };
 
-    // By number, of which the shorter ones are the smaller ones.
+    // Keyed by the length of the fault number first, so that F2 sorts before F10.
     let mut marks: BTreeMap<(usize, &str, &str), u64> = BTreeMap::new();
     if options.grow {
         grow::grow_and_shrink(&mut attack)?;
@@ -172,7 +178,7 @@ fn run(options: &Options) -> io::Result<bool> {
     Ok(sound)
 }
 
-/// Ends the load and compares what its clients were told with what every replica has.
+/// Stops the load and checks the clients' history against the contents of every replica.
 fn judge(attack: Attack, options: &Options) -> io::Result<bool> {
     let Attack { mut cluster, mut load, spec, dir, .. } = attack;
     load.await_everywhere(WITHIN)?;
@@ -193,15 +199,15 @@ fn judge(attack: Attack, options: &Options) -> io::Result<bool> {
     say(&format!("{report}longest times without an acknowledgement, by partition, ms: {gaps:?}"));
     let longest = gaps.last().copied().unwrap_or_default();
     if options.gap_max.is_some_and(|limit| longest > limit.into()) {
-        complaints.push(format!("a partition stood still for {longest} ms"));
+        complaints.push(format!("a partition had no acknowledgement for {longest} ms"));
     }
     complaints.extend(given_up(&history, options.grow));
     complaints.iter().for_each(|complaint| say(complaint));
     Ok(report.passed() && complaints.is_empty())
 }
 
-/// Sends whose client was not told how they ended. An idempotent one goes on asking until it knows, whatever fails;
-/// nobody has a reason to give up when nothing does.
+/// Reports sends that failed or have an unknown outcome. An idempotent producer must retry through
+/// any fault, and no producer may fail in a run without faults.
 fn given_up(history: &[Entry], is_quiet: bool) -> Option<String> {
     let mut persistent = BTreeSet::new();
     let mut unsure = Vec::new();
@@ -218,10 +224,10 @@ fn given_up(history: &[Entry], is_quiet: bool) -> Option<String> {
             _ => {}
         }
     }
-    unsure.first().map(|first| format!("{} sends were given up: {first:?}", unsure.len()))
+    unsure.first().map(|first| format!("{} sends failed or have an unknown outcome: {first:?}", unsure.len()))
 }
 
-/// A directory that is there and empty.
+/// Makes `dir` an existing, empty directory.
 fn emptied(dir: &Path) -> io::Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir)?;

@@ -1,4 +1,5 @@
-//! Whether every replica has everything: each broker in turn leads, and a fresh consumer reads what it has.
+//! Checks that all replicas are complete: each broker leads in turn while a fresh consumer reads
+//! from it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,14 +12,15 @@ use tests::load::{Load, Spec};
 
 use crate::{WITHIN, emptied};
 
-/// A broker that finds damage while it is read is copied anew and read again. Each time it can find some more, but not
-/// for ever.
+/// Maximum number of reads per broker. A broker that detects damage during a read re-replicates and
+/// is read again, which may uncover more damage.
 const READS_MAX: usize = 8;
 
 /// Offsets and values by partition.
 type Records = BTreeMap<String, Vec<(u64, u64)>>;
 
-/// What a fresh consumer reads while one broker leads all partitions that it has, and leads them to the end.
+/// Reads all records with a fresh consumer while broker `id` leads all of its partitions for the
+/// whole read.
 pub(crate) fn read_from(
     cluster: &Cluster,
     spec: &Spec,
@@ -38,7 +40,7 @@ pub(crate) fn read_from(
         spec.bootstrap = cluster.bootstrap();
         let history = Load::start(spec, &dir)?.finish()?;
         cluster.await_layout(WITHIN, Partition::is_whole)?;
-        // A replica that turns out to be damaged is given up in a new epoch.
+        // A replica found to be damaged loses leadership, which bumps the leader epoch.
         if leaders(cluster)? == before {
             return Ok(drained(&history));
         }
@@ -46,7 +48,7 @@ pub(crate) fn read_from(
     Err(io::Error::other(format!("broker {id} still finds damage after {READS_MAX} reads")))
 }
 
-/// Compares what each broker serves with what was read after the load; what differs is told.
+/// Compares each broker's records with those read after the load, and returns the differences.
 pub(crate) fn compare(
     cluster: &Cluster,
     spec: &Spec,
@@ -63,7 +65,7 @@ pub(crate) fn compare(
     Ok(complaints)
 }
 
-/// Each partition that is not what it was, and the first record that differs.
+/// Describes each partition that differs, including its first differing record.
 fn differences(wanted: &Records, found: &Records) -> impl Iterator<Item = String> {
     wanted.iter().filter_map(|(name, records)| {
         let here = found.get(name).map(Vec::as_slice).unwrap_or_default();

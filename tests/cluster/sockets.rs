@@ -1,4 +1,4 @@
-//! Connections of a running cluster, reset from outside by `ss -K`.
+//! Resets the connections of a running cluster with `ss -K`.
 
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -8,10 +8,10 @@ use std::time::Duration;
 use tests::cluster::Cluster;
 use tests::network::Host;
 
-/// A connection that was reset says so at once.
+/// Read timeout for the probe. A reset connection reports its error immediately.
 const ERROR_WITHIN: Duration = Duration::from_secs(1);
 
-/// Whether this kernel lets this user do it, tried on a connection of our own.
+/// Whether this kernel and user can reset connections, tested on a local connection.
 pub(crate) fn can_reset() -> bool {
     let attempt = || -> io::Result<bool> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -26,18 +26,18 @@ pub(crate) fn can_reset() -> bool {
     attempt().unwrap_or(false)
 }
 
-/// Ends every connection that a member has accepted.
+/// Resets every connection that a cluster node has accepted.
 pub(crate) fn reset(cluster: &Cluster) -> io::Result<()> {
     let mut members = cluster.coordinators.iter().chain(&cluster.brokers).map(|it| &it.plan);
     members.try_for_each(|plan| kill(&plan.host, &[plan.kafka, plan.native]))
 }
 
-/// Ends connections that were accepted on these ports of a host.
+/// Resets the connections accepted on these ports of a host.
 fn kill(host: &Host, ports: &[u16]) -> io::Result<()> {
     let wanted: Vec<String> = ports.iter().map(|port| format!("sport = :{port}")).collect();
-    // It complains of listening sockets, which it cannot end.
+    // `ss` also prints errors for listening sockets, which it cannot kill.
     let mut command = host.enter();
     command.extend(["ss", "-K", "-t", "-n"].map(str::to_owned));
     let output = Command::new(&command[0]).args(&command[1..]).arg(wanted.join(" or ")).output()?;
-    if output.stdout.is_empty() { Err(io::Error::other("ss -K says nothing")) } else { Ok(()) }
+    if output.stdout.is_empty() { Err(io::Error::other("ss -K printed no output")) } else { Ok(()) }
 }

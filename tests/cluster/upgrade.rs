@@ -1,7 +1,8 @@
-//! A cluster goes over to a new release member by member, goes back, and goes over for good.
+//! A rolling upgrade to a new release, a rollback, and a final upgrade.
 //!
-//! It is done as `docs/operations.md` says, and no client may notice. Before `corelog cluster finalize` every member can be of
-//! either release; after it the older one refuses, and what the new formats bring must hold.
+//! The test follows `docs/operations.md`, and clients must see no errors. Before
+//! `corelog cluster finalize`, each node may run either release. Afterwards the older release must
+//! fail to start, and the guarantees of the new formats must hold.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,20 +16,20 @@ use tests::layout::Partition;
 use crate::attack::Attack;
 use crate::{WITHIN, emptied, say};
 
-/// Nobody tells when a member is heard again: it is asked for again after this time.
+/// Polling interval while waiting for all nodes to reconnect to the controller.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 pub(crate) fn there_and_back(attack: &mut Attack, older: &Path) -> io::Result<()> {
     attack.load.await_everywhere(WITHIN)?;
     change_brokers(attack, None)?;
-    // The controller of before knows of no levels.
+    // The older controller does not support format levels.
     refuse_to_finalize(attack, "does not support this feature")?;
     change_coordinators(attack, None)?;
     expect(&describe(attack)?, "possible after 'corelog cluster finalize'")?;
     let last = attack.cluster.brokers.len() - 1;
     change(&mut attack.cluster.brokers[last], Some(older))?;
-    expect(&describe(attack)?, "broker 3 knows level 1")?;
-    refuse_to_finalize(attack, "broker 3 knows level 1")?;
+    expect(&describe(attack)?, "broker 3 supports only level 1")?;
+    refuse_to_finalize(attack, "broker 3 supports only level 1")?;
 
     change_coordinators(attack, Some(older))?;
     change_brokers(attack, Some(older))?;
@@ -47,12 +48,13 @@ pub(crate) fn there_and_back(attack: &mut Attack, older: &Path) -> io::Result<()
     attack.load.await_everywhere(WITHIN)
 }
 
-/// What is said of the cluster once its controller, which may have been elected a moment ago, has heard every member.
+/// The output of `corelog cluster describe` once the controller, which may be newly elected, is in
+/// contact with every node.
 fn describe(attack: &Attack) -> io::Result<String> {
     let deadline = Instant::now() + WITHIN;
     loop {
         let told = attack.cluster.command(&["describe"])?;
-        if !told.contains("does not answer") || Instant::now() > deadline {
+        if !told.contains("does not respond") || Instant::now() > deadline {
             return Ok(told);
         }
         thread::sleep(ASK_AGAIN);
@@ -61,7 +63,7 @@ fn describe(attack: &Attack) -> io::Result<String> {
 
 fn refuse_to_finalize(attack: &Attack, reason: &str) -> io::Result<()> {
     match attack.cluster.command(&["finalize"]) {
-        Ok(told) => Err(io::Error::other(format!("not every member is new, and yet: {told}"))),
+        Ok(told) => Err(io::Error::other(format!("finalize succeeded although not all nodes are upgraded: {told}"))),
         Err(error) => {
             say(&format!("  {}", error.to_string().trim_end()));
             expect(&error.to_string(), reason)
@@ -77,7 +79,8 @@ fn expect(told: &str, wanted: &str) -> io::Result<()> {
     }
 }
 
-/// Has each broker in turn run another program: by turns it is stopped and killed.
+/// Restarts each broker in turn with another binary, alternating between a graceful stop and a
+/// kill.
 fn change_brokers(attack: &mut Attack, program: Option<&Path>) -> io::Result<()> {
     for at in 0..attack.cluster.brokers.len() {
         attack.cluster.await_layout(WITHIN, Partition::is_whole)?;
@@ -106,23 +109,24 @@ fn change(member: &mut Member, program: Option<&Path>) -> io::Result<()> {
     member.start()
 }
 
-/// The older program must leave the directories of a finalized cluster alone, and say why.
+/// Checks that the older binary does not open the directories of a finalized cluster and reports
+/// why.
 fn refuse(attack: &mut Attack, older: &Path) -> io::Result<()> {
     let cluster = &mut attack.cluster;
     for member in [&mut cluster.brokers[0], &mut cluster.coordinators[0]] {
         member.stop()?;
         member.plan.program = Some(older.to_owned());
         let refusal = member.refusal(WITHIN)?;
-        say(&format!("  the older program: {refusal}"));
-        expect(&refusal, "format version 4 is of another release")?;
+        say(&format!("  the older binary: {refusal}"));
+        expect(&refusal, "format version 4 is not supported")?;
         member.plan.program = None;
         member.start()?;
     }
     attack.load.await_everywhere(WITHIN)
 }
 
-/// The only member of every in-sync set comes back with a directory from before its last start, and alone. It must not lead:
-/// it lacks what was acknowledged since.
+/// Restarts the sole ISR member alone, with a copy of its directory from before its last start. It
+/// must not become leader, because it lacks the records acknowledged since.
 fn restore_older_copy(attack: &mut Attack) -> io::Result<()> {
     attack.cluster.await_layout(WITHIN, Partition::is_whole)?;
     let dir = attack.cluster.brokers[0].plan.dir.clone();
@@ -141,7 +145,7 @@ fn restore_older_copy(attack: &mut Attack) -> io::Result<()> {
     copy_directory(&copy, &dir)?;
     attack.cluster.brokers[0].start()?;
     attack.cluster.await_layout(WITHIN, |it| it.leader < 0)?;
-    say("  a copy from before the last start leads nothing");
+    say("  a broker restored from an old copy is not elected leader");
     attack.cluster.brokers[1].start()?;
     attack.cluster.brokers[2].start()
 }

@@ -1,4 +1,5 @@
-//! Kills the broker while a compacted topic is written and compacted; a stock client compares the topic with its model.
+//! Kills the broker while a compacted topic is being written and compacted. A stock client then
+//! compares the topic with its in-memory model.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
@@ -12,24 +13,24 @@ use tests::broker::{Broker, Kind, Plan};
 use tests::place;
 use tests::seeded::Seeded;
 
-/// Records for each key, on average.
+/// Average number of records per key.
 const UPDATES: u64 = 4;
-/// The client says nothing for so long at the most.
+/// Maximum time to wait for the client's next line of output.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Parser)]
-#[command(name = "compact", about = "compaction against a model, through kills")]
+#[command(name = "compact", about = "Checks compaction against a model while the broker is killed")]
 struct Options {
-    /// How many keys are written and deleted.
+    /// Number of keys to write and delete.
     #[arg(long, default_value_t = 20_000)]
     keys: u64,
-    /// How many times the broker is killed.
+    /// Number of times to kill the broker.
     #[arg(long, default_value_t = 5)]
     kills: u64,
-    /// Decides the records and the moments of the kills; random when absent, and printed.
+    /// Seed for the records and the kill times. Random if omitted; always printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// The broker: corelog or kafka.
+    /// Broker to test: corelog or kafka.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
 }
@@ -46,23 +47,23 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
-/// What the client says.
+/// A line of the client's output.
 enum Word {
-    /// So many records are acknowledged.
+    /// Number of records acknowledged so far.
     Progress(u64),
-    /// Everything is.
+    /// All records have been acknowledged.
     Written,
-    /// How it ended.
+    /// The client's final result line.
     Verdict(String),
 }
 
 fn run(options: &Options) -> io::Result<bool> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let python = place::tools().join("venv/bin/python");
     if !python.is_file() {
         say("compact: not run: no Python environment; see ci/tools");
@@ -78,7 +79,7 @@ fn run(options: &Options) -> io::Result<bool> {
         plan.arguments = vec!["--shards".into(), "2".into()];
     }
     let mut broker = Broker::start(&plan)?;
-    // The last of the kills comes when all is written, while the rest is compacted.
+    // The last kill happens after all records are written, while compaction is still running.
     let mut kills: Vec<u64> = (1..options.kills).map(|_| seeded.below(records)).collect();
     kills.sort_unstable();
     let mut kills = kills.into_iter().peekable();
@@ -115,7 +116,7 @@ fn run(options: &Options) -> io::Result<bool> {
     }
     let passed = child.wait()?.success() && killed == options.kills;
     let stopped = broker.stop()?;
-    let verdict = verdict.unwrap_or_else(|| "the client ended without a word".into());
+    let verdict = verdict.unwrap_or_else(|| "the client exited without reporting a result".into());
     say(&format!("  {verdict}; {killed} kills, {:.1?}", began.elapsed()));
     let log = fs::read_to_string(&plan.log).unwrap_or_default();
     let sound = kind != Kind::Corelog || stopped.success() && !log.contains("panicked");
@@ -123,7 +124,7 @@ fn run(options: &Options) -> io::Result<bool> {
         fs::remove_dir_all(&dir)?;
         say("compact: 1 passed, 0 failed");
     } else {
-        say(&format!("kept {}; again: compact --seed {seed}", dir.display()));
+        say(&format!("kept {}; reproduce with: compact --seed {seed}", dir.display()));
         say("compact: 0 passed, 1 failed");
     }
     Ok(passed && sound)

@@ -1,9 +1,10 @@
-//! The image as users run it: a real container runtime, its default security profile, limits of CPU and memory, no root, and
-//! a root file system that cannot be written to.
+//! Tests the container image as users run it: under a real container runtime with its default
+//! security profile, CPU and memory limits, a non-root user and a read-only root file system.
 //!
-//! Stock clients create topics, write and read. Meanwhile the container is killed again and again, and a new one comes on the
-//! same volume with another number of CPUs. In the end nothing acknowledged may be lost, doubled (with idempotence) or
-//! reordered. Where no runtime can be had it says so, and passes.
+//! Stock clients create topics, produce and consume. Meanwhile the container is killed repeatedly
+//! and restarted on the same volume with a different CPU limit. No acknowledged record may be lost,
+//! duplicated (with idempotence) or reordered. If no container runtime is available, the test
+//! reports that and passes.
 
 use std::fs;
 use std::io::{self, Write};
@@ -17,20 +18,20 @@ use tests::load::{Load, Spec};
 use tests::place;
 use tests::seeded::Seeded;
 
-/// So many sends must be acknowledged before each kill.
+/// Number of sends that must be acknowledged before each kill.
 const PROGRESS: u64 = 200;
 const WITHIN: Duration = Duration::from_secs(60);
-/// Where the image keeps its data.
+/// The data directory inside the image.
 const VOLUME_AT: &str = "/var/lib/corelog";
-/// Each container in turn: what it may use, how many shards that makes where there are enough cores, and its security profile,
-/// if that is not the runtime's own.
+/// The containers to run, in order: the CPU limit, the expected shard count (given enough cores),
+/// and the seccomp profile if it is not the runtime's default.
 const LIVES: [Life; 4] = [
     Life { cpus: "1.5", shards: 1, profile: None },
     Life { cpus: "2", shards: 2, profile: None },
     Life { cpus: "1", shards: 1, profile: None },
     Life { cpus: "4", shards: 4, profile: Some("deploy/seccomp/corelog.json") },
 ];
-/// What podman itself ends with when it cannot run any container.
+/// Podman's exit code when it cannot run a container at all.
 const NO_RUNTIME: i32 = 125;
 
 struct Life {
@@ -50,11 +51,11 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
-/// The image and the volume of one run; both are gone when it is dropped, and so is the container.
+/// The image and volume of one run. Dropping this removes both, and the container.
 struct Image {
     name: String,
 }
@@ -66,13 +67,13 @@ impl Drop for Image {
             ["volume", "rm", "--force", &self.name],
             ["image", "rm", "--force", &self.name],
         ] {
-            // It may not be there any more, or not yet.
+            // The object may already be removed, or may never have been created.
             let _gone = podman(&arguments);
         }
     }
 }
 
-/// Runs podman to its end and gives what it said.
+/// Runs podman to completion and returns its stdout.
 fn podman(arguments: &[&str]) -> io::Result<String> {
     let output = Command::new("podman").args(arguments).stdin(Stdio::null()).output()?;
     if output.status.success() {
@@ -95,12 +96,12 @@ impl Image {
         }
     }
 
-    /// The beginning of a command line that runs it.
+    /// Returns the `podman run` command line, up to but excluding the image name.
     fn run(&self, life: &Life) -> Vec<String> {
         let mut words = words("podman --runtime runc run --rm --network host --no-healthcheck");
-        // As the pod security level "restricted" has it.
+        // Matches the Kubernetes "restricted" pod security level.
         words.extend(self::words("--read-only --cap-drop all --security-opt no-new-privileges"));
-        // Not all that podman asks for can be had on every machine.
+        // Podman's default ulimits exceed what some machines allow.
         words.extend(self::words(
             "--ulimit nofile=4096:4096 --ulimit nproc=4096:4096 --memory 512m",
         ));
@@ -113,8 +114,8 @@ impl Image {
         words
     }
 
-    /// Why this machine runs no container, if it runs none. The first one has its data where nothing can be written, and must
-    /// ask for a volume.
+    /// Returns the reason if this machine cannot run containers. The probe container uses a
+    /// read-only data directory, so the broker must fail with a hint to mount a volume.
     fn no_runtime(&self) -> io::Result<Option<String>> {
         let run = self.run(&LIVES[0]);
         let output = Command::new(&run[0])
@@ -126,17 +127,18 @@ impl Image {
         match output.status.code() {
             Some(NO_RUNTIME) => Ok(Some(said)),
             Some(1) if said.contains("mount a volume there") => Ok(None),
-            _ => Err(io::Error::other(format!("without a volume it says {said}"))),
+            _ => Err(io::Error::other(format!("unexpected output without a volume: {said}"))),
         }
     }
 
-    /// Ends the container as a machine that fails would, and waits until it is gone.
+    /// Kills the container with SIGKILL and waits for it to exit.
     fn kill(&self, mut broker: Broker) -> io::Result<()> {
         podman(&["kill", "--signal", "KILL", &self.name])?;
         broker.wait(WITHIN).map(|_killed| ())
     }
 
-    /// What the kernel says of the process: no root, a filter, no way to more rights.
+    /// Checks in `/proc` that the process is not root, has no capabilities, cannot gain privileges
+    /// and runs under a seccomp filter.
     fn judge_confinement(&self) -> io::Result<()> {
         let pid = podman(&["inspect", "--format", "{{.State.Pid}}", &self.name])?;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -148,7 +150,7 @@ impl Image {
         if seen == ["10001", "0000000000000000", "1", "2"] {
             return Ok(());
         }
-        Err(io::Error::other(format!("user, rights, no-new-privileges and seccomp are {seen:?}")))
+        Err(io::Error::other(format!("user, capabilities, no-new-privileges and seccomp are {seen:?}")))
     }
 }
 
@@ -170,7 +172,8 @@ fn run() -> io::Result<()> {
     let mut seeded = Seeded::new(u64::from(std::process::id()));
     let mut plan = Plan::new(Kind::Corelog, &dir.join("broker"), &mut seeded)?;
     plan.dir = VOLUME_AT.into();
-    // The image's name stands where the program's would, and becomes it.
+    // The image name takes the place of the binary on the command line; podman runs its entry
+    // point.
     plan.program = Some(image.name.clone().into());
     let problem = live(&image, &mut plan, &dir)?;
     match problem {
@@ -181,7 +184,7 @@ fn run() -> io::Result<()> {
     }
 }
 
-/// Containers come and go under load. Says what was wrong, if anything was.
+/// Kills and restarts containers under load. Returns a description of the failure, if any.
 fn live(image: &Image, plan: &mut Plan, dir: &Path) -> io::Result<Option<String>> {
     let mut broker = start(image, plan, &LIVES[0])?;
     let mut load = Load::start(Spec::mixed(plan.bootstrap(), dir), dir)?;
@@ -198,17 +201,17 @@ fn live(image: &Image, plan: &mut Plan, dir: &Path) -> io::Result<Option<String>
     say(&report.to_string());
     let log = fs::read_to_string(&plan.log)?;
     Ok(if !report.passed() {
-        Some("the records are not those that were written".to_owned())
+        Some("the consumed records do not match the produced records".to_owned())
     } else if !stopped.success() {
-        Some(format!("asked to stop, the container ended with {stopped}"))
+        Some(format!("after SIGTERM the container exited with {stopped}"))
     } else if !log.contains("the CPU limit is 1.5, of which 0.5 is left over") {
-        Some("half a CPU is lost without a word".to_owned())
+        Some("the broker did not log that half a CPU is unused".to_owned())
     } else {
         None
     })
 }
 
-/// Starts a container on the volume, and sees that it is confined and makes use of what it is given.
+/// Starts a container on the volume, and checks its confinement, shard count and use of io_uring.
 fn start(image: &Image, plan: &mut Plan, life: &Life) -> io::Result<Broker> {
     plan.under = image.run(life);
     let broker = Broker::start(plan)?;
@@ -220,11 +223,12 @@ fn start(image: &Image, plan: &mut Plan, life: &Life) -> io::Result<Broker> {
     if shards != life.shards.min(cores) {
         return Err(io::Error::other(format!("{cpus} CPUs on {cores} cores make {shards} shards")));
     }
-    // The runtime's own profile may allow it one day. Kernels before 6.6 cannot forbid it themselves.
+    // The runtime's default profile may allow io_uring in future. Kernels before 6.6 lack this
+    // sysctl.
     let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
     let is_allowed = life.profile.is_some() && ["", "0"].contains(&setting.trim());
     if is_allowed && io_uring.contains(&0.0) {
-        return Err(io::Error::other("the profile that allows io_uring does not"));
+        return Err(io::Error::other("io_uring is unused although the seccomp profile allows it"));
     }
     Ok(broker)
 }

@@ -1,7 +1,8 @@
-//! Cuts the power of the broker's disk under load, and has the history of its clients judged.
+//! Cuts power to the broker's disk under load, then checks the clients' history.
 //!
-//! First the harness proves on plain files that it can tell synced data from unsynced. With
-//! `--control` the broker runs with its sync switched off, and the run passes only if loss is seen.
+//! The harness first verifies on plain files that it loses unsynced data and keeps synced data.
+//! With `--control` the broker runs with syncing disabled, and the run passes only if data loss is
+//! detected.
 
 mod proof;
 
@@ -20,34 +21,35 @@ use tests::load::{Load, Spec};
 use tests::place;
 use tests::seeded::Seeded;
 
-/// Before each cut at least so many sends must be acknowledged.
+/// Number of sends that must be acknowledged before each power cut.
 const PROGRESS: u64 = 200;
 
-/// The broker must be of use again within this time after a cut.
+/// The broker must acknowledge sends again within this time after a power cut.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(60);
 
-/// The cut comes at a random moment within this time after the progress.
+/// Upper bound of the random delay between reaching the required progress and the power cut.
 const MOMENT_MS: u64 = 800;
 
 /// Size of the disk. The image is sparse.
 const DISK_MIB: u64 = 2_048;
 
-/// The seeded bug that leaves out the synchronous write.
+/// The seeded bug that skips the synchronous write.
 const WITHOUT_SYNC: &str = "JournalNotSynced";
 
 #[derive(Debug, Parser)]
 #[command(name = "cuts", about = "Power cuts under load: nothing acknowledged may be lost")]
 struct Options {
-    /// How many times the power is cut.
+    /// Number of power cuts.
     #[arg(long, default_value_t = 10)]
     rounds: u64,
-    /// The broker: corelog, kafka or kafka-flushing.
+    /// Broker to test: corelog, kafka or kafka-flushing.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
-    /// Decides the moments and what survives; random when absent, and printed.
+    /// Seed for the timing of the cuts and for which unflushed sectors survive. Random if omitted;
+    /// always printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Run the broker with its sync switched off, and pass only if something is lost.
+    /// Run the broker with syncing disabled, and pass only if data is lost.
     #[arg(long)]
     control: bool,
     /// Keep the disk image and the histories.
@@ -67,13 +69,13 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 fn run(options: &Options) -> io::Result<bool> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     if let Some(reason) = Device::missing() {
         say(&format!("cuts: not run: {reason}"));
         return Ok(std::env::var("CI").map_or(true, |value| value != "true"));
@@ -95,7 +97,7 @@ fn run(options: &Options) -> io::Result<bool> {
     let outcome = rounds(options, &plan, &dir, &image, &mut seeded);
     let passed = match outcome {
         Ok(report) => judge(options, &report),
-        // What comes back without its acknowledged records may not come back at all.
+        // A broker that has lost acknowledged records may fail to restart at all.
         Err(error) if options.control => {
             say(&format!("the broker without sync did not survive: {error}"));
             true
@@ -132,14 +134,14 @@ fn rounds(
     let mut broker = Broker::start(plan)?;
     let mut load = Load::start(Spec::mixed(plan.bootstrap(), dir), dir)?;
     if plan.kind != Kind::Corelog {
-        // Kafka does not sync what it formats, nor its topics' directories.
+        // Kafka does not sync its formatted storage or its topic directories.
         load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
         let synced = Command::new("sync").arg("-f").arg(&device.mount).status()?;
         say(&format!("synced once: {synced}"));
     }
     for round in 1..=options.rounds {
         load.await_progress(PROGRESS, PROGRESS_WITHIN)?;
-        // The moment is what the test is about.
+        // Sleep on purpose, so that the power cut happens at a random time.
         thread::sleep(Duration::from_millis(seeded.below(MOMENT_MS)));
         let cut = device.cut(seeded)?;
         broker.kill()?;

@@ -1,4 +1,4 @@
-//! Proof that the harness sees loss where there is some, and none where there is none.
+//! Self-test of the power-cut harness: unsynced data must be lost, and synced data must survive.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,10 +15,10 @@ const BLOCKS: u64 = 200;
 const TRIES: u64 = 4;
 const DISK_MIB: u64 = 64;
 
-/// Writes blocks with a sync after each, and without any, cuts the power, and counts what is gone.
+/// Writes blocks with and without syncing, cuts the power, and counts the lost blocks.
 ///
 /// # Errors
-/// When a synced block is lost, or no unsynced one is.
+/// Fails if a synced block is lost, or if no unsynced block is lost.
 pub(crate) fn of_the_harness(dir: &Path, seeded: &mut Seeded) -> io::Result<()> {
     let synced = lost_of(dir, true, seeded)?;
     if synced > 0 {
@@ -32,7 +32,7 @@ pub(crate) fn of_the_harness(dir: &Path, seeded: &mut Seeded) -> io::Result<()> 
             return Ok(());
         }
     }
-    Err(io::Error::other("the harness lost nothing that was not synced"))
+    Err(io::Error::other("the harness did not lose any unsynced block"))
 }
 
 fn lost_of(dir: &Path, sync: bool, seeded: &mut Seeded) -> io::Result<u64> {

@@ -1,8 +1,9 @@
-//! Groups of real clients: three members join, one is killed, one more joins, the broker is killed under them.
+//! Consumer group tests with real clients: three members join, one is killed, another joins, and
+//! then the broker is killed.
 //!
-//! Every group has a broker of its own, and several live at a time. While a keyed stream is written, every record must
-//! be seen by the group at least once and in order in its partition, and what the group has committed must be there after
-//! another kill of the broker.
+//! Each group has its own broker, and several groups run concurrently. While keyed records are
+//! produced, the group must consume every record at least once and in partition order, and its
+//! committed offsets must survive another broker kill.
 
 use std::fs;
 use std::io::{self, Write};
@@ -26,28 +27,28 @@ mod story;
 
 use story::Story;
 
-/// Partitions of each topic: two for each member of three.
+/// Partitions per topic: two for each of the three members.
 const PARTITIONS: i32 = 6;
 
 #[derive(Debug, Parser)]
-#[command(name = "groups", about = "real clients in groups, killed and joined by others")]
+#[command(name = "groups", about = "Tests consumer groups of real clients while members and brokers are killed")]
 struct Options {
-    /// Only these clients.
+    /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// The broker: corelog or kafka.
+    /// Broker to test: corelog or kafka.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
-    /// Shards of the broker.
+    /// Number of broker shards.
     #[arg(long, default_value_t = 2)]
     shards: u32,
-    /// How many times the broker is killed while offsets are committed.
+    /// Number of times to kill the broker while offsets are being committed.
     #[arg(long, default_value_t = 10)]
     kills: u64,
-    /// How many groups live at once, each with a broker of its own.
+    /// Number of groups to run concurrently, each with its own broker.
     #[arg(long, default_value_t = 4)]
     jobs: usize,
-    /// Decides the moments of the kills; random when absent, and printed.
+    /// Seed for the kill times. Random if omitted; always printed.
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -64,26 +65,27 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
-/// One thing to prove, with a broker of its own.
+/// A test case; each runs against its own broker.
 enum Act {
-    /// Offsets are committed while the broker is killed; then the topic that holds them is read as others read it.
+    /// Commits offsets while the broker is killed, then decodes the offsets topic with external
+    /// tools.
     Offsets { kills: u64, decoded: bool },
-    /// A group of one client.
+    /// A consumer group whose members all use one client library.
     Group(Program),
 }
 
 fn run(options: &Options) -> io::Result<usize> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let dir = place::scratch("groups")?;
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
     say(&format!("groups: seed {seed}"));
     let wanted = |name| options.only.is_empty() || options.only.iter().any(|only| only == name);
-    // The longest first.
+    // Start the slowest cases first.
     let mut acts = Vec::new();
     if wanted(migration::NAME) {
         acts.push(Act::Group(migration::first()));
@@ -105,7 +107,7 @@ fn run(options: &Options) -> io::Result<usize> {
             say(&format!("{name:16} FAILED: {why}"));
         }
     };
-    // Each group mostly waits: for members that are missing, and for those that come.
+    // Run cases concurrently, since each mostly waits for session timeouts and rebalances.
     let next = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..options.jobs.max(1) {
@@ -115,7 +117,7 @@ fn run(options: &Options) -> io::Result<usize> {
                     let Some(act) = acts.get(number) else { break };
                     let plan = plan(options, kind, &dir, number, seed);
                     if let Err(error) = plan.and_then(|plan| perform(act, &plan, seed, &tell)) {
-                        tell(&format!("act {number}"), Err(error.to_string()));
+                        tell(&format!("case {number}"), Err(error.to_string()));
                     }
                 }
             });
@@ -131,11 +133,11 @@ fn run(options: &Options) -> io::Result<usize> {
     Ok(failed)
 }
 
-/// The broker of one act.
+/// Returns the broker configuration for one test case.
 fn plan(options: &Options, kind: Kind, dir: &Path, number: usize, seed: u64) -> io::Result<Plan> {
     let place = dir.join(number.to_string());
     fs::create_dir_all(&place)?;
-    // Acts that begin together must not look for free ports in the same order.
+    // Concurrent cases must not probe for free ports in the same order.
     let mut ports = Seeded::new(seed ^ ((number as u64 + 1) << 32));
     let mut plan = Plan::new(kind, &place.join("broker"), &mut ports)?;
     if kind == Kind::Corelog {
@@ -144,7 +146,7 @@ fn plan(options: &Options, kind: Kind, dir: &Path, number: usize, seed: u64) -> 
     Ok(plan)
 }
 
-/// One act from the start of its broker to its clean stop; `tell` hears what came of it.
+/// Runs one test case from broker start to clean shutdown, and passes each result to `report`.
 fn perform(
     act: &Act,
     plan: &Plan,
@@ -189,10 +191,10 @@ fn perform(
     Ok(())
 }
 
-/// What a group lives through: how it ended, and the broker that runs by then.
+/// A scenario for a group. Returns its result and the broker that is running at the end.
 type Life = fn(&mut Story, Broker, &Plan, Stream) -> io::Result<(Result<String, String>, Broker)>;
 
-/// One client's story; gives the broker back, which may be another process by then.
+/// Runs a scenario with one client. Returns the broker, which may have been restarted.
 fn one(
     client: &Program,
     broker: Broker,
@@ -203,12 +205,12 @@ fn one(
     let stream = Stream::start(plan.kafka, &topic, PARTITIONS)?;
     let mut story = Story::new(client, plan, &topic);
     let (told, broker) = live(&mut story, broker, plan, stream)?;
-    // Members that a failure left over go at once.
+    // Kill any members that are still running after a failure.
     drop(story);
     Ok((told, broker))
 }
 
-/// The first thing that does not come in time ends a story.
+/// Returns from the scenario with the error if a step fails or times out.
 macro_rules! must {
     ($broker:expr, $told:expr) => {
         if let Err(why) = $told {
@@ -218,7 +220,7 @@ macro_rules! must {
 }
 pub(crate) use must;
 
-/// What a group must live through.
+/// The standard scenario: members join, one is killed and replaced, then the broker is killed.
 fn live(
     story: &mut Story,
     broker: Broker,
@@ -239,7 +241,8 @@ fn live(
     end(story, broker, plan, stream)
 }
 
-/// The stream ends, everything is read and committed, everybody leaves, and a kill takes nothing back.
+/// Stops the producer, waits until all records are consumed and committed, has all members leave,
+/// and checks that the commits survive a broker kill.
 pub(crate) fn end(
     story: &mut Story,
     broker: Broker,

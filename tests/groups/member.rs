@@ -1,4 +1,4 @@
-//! The clients that can be members of a group.
+//! The client programs that can act as consumer group members.
 
 use tests::programs::Program;
 
@@ -6,20 +6,21 @@ const PYTHON: &str = "members.py";
 const JAVA: &str = "GroupMember";
 const GO: &str = "member";
 
-/// The clients that change over from one protocol to the other and back: in which order is told by [`crate::migration`].
+/// The clients used to migrate a group between the two protocols. [`crate::migration`] defines the
+/// order in which they join.
 pub(crate) fn changing() -> [Program; 6] {
     [
         Program::python("confluent-kafka", PYTHON),
         Program::java("java", JAVA, &["classic"]),
         Program::java("java-848", JAVA, &["consumer"]),
         Program::python("confluent-848", PYTHON),
-        // These two know an assignor in common.
+        // These two clients support a common assignor.
         Program::python("aiokafka", PYTHON),
         Program::python("kafka-python", PYTHON),
     ]
 }
 
-/// All clients, or those that are named.
+/// Returns the clients named in `only`, or all clients if it is empty.
 pub(crate) fn all(only: &[String]) -> Vec<Program> {
     let mut clients = vec![
         Program::python("confluent-kafka", PYTHON),

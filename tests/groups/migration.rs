@@ -1,4 +1,5 @@
-//! A group that goes from the classic protocol to the new one, member by member, and back, without losing a record.
+//! Migrates a group from the classic protocol to the consumer protocol (KIP-848) and back, one
+//! member at a time, without losing a record.
 
 use std::io;
 
@@ -10,10 +11,10 @@ use crate::story::Story;
 use crate::{end, must};
 use tests::stream::Stream;
 
-/// What it is called beside the clients.
+/// The name of this case in `--only` and in the output.
 pub(crate) const NAME: &str = "migration";
 
-/// The first member; it is missing if any of those who follow is.
+/// Returns the first member's program, marked as missing if any client of this scenario is missing.
 pub(crate) fn first() -> Program {
     let clients = member::changing();
     let missing = clients.iter().find_map(|client| client.missing);
@@ -22,8 +23,8 @@ pub(crate) fn first() -> Program {
     first
 }
 
-/// Two classic members; new ones come, the old ones go, and the broker is killed while both are in the group; then the
-/// other way round.
+/// Starts with two classic members and replaces them with consumer-protocol members, killing the
+/// broker while both kinds are in the group. Then migrates back.
 pub(crate) fn live(
     story: &mut Story,
     broker: Broker,
@@ -34,7 +35,7 @@ pub(crate) fn live(
     story.join_as(confluent)?;
     story.join_as(java)?;
     must!(broker, story.all_read(&[0, 1]));
-    // The first of the new protocol takes the group over.
+    // The first consumer-protocol member upgrades the group.
     story.join_as(java_848)?;
     must!(broker, story.all_read(&[0, 1, 2]));
     must!(broker, story.goes(0));
@@ -46,7 +47,7 @@ pub(crate) fn live(
     must!(broker, story.reaches(&stream.ends()?));
     must!(broker, story.goes(1));
     must!(broker, story.reaches(&stream.ends()?));
-    // And back: the last of the new protocol leaves it to the others.
+    // Migrate back: the group is downgraded when the last consumer-protocol member leaves.
     story.join_as(aiokafka)?;
     must!(broker, story.all_read(&[2, 3, 4]));
     must!(broker, story.goes(2));
@@ -59,12 +60,12 @@ pub(crate) fn live(
     end(story, broker, plan, stream)
 }
 
-/// Whether the group really went both ways. Only our own broker's log says so.
+/// Checks the broker's log for a migration in each direction. Only possible with Corelog.
 fn has_changed(plan: &Plan) -> Result<(), String> {
     let log = std::fs::read_to_string(&plan.log).unwrap_or_default();
-    let ways = ["goes over to the consumer protocol", "goes back to the classic protocol"];
+    let ways = ["upgraded classic group to the consumer protocol", "downgraded consumer group to the classic protocol"];
     match ways.iter().find(|way| plan.kind == Kind::Corelog && !log.contains(**way)) {
-        Some(way) => Err(format!("no group {way}")),
+        Some(way) => Err(format!("the broker log lacks {way:?}")),
         None => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Committed offsets and kills: what was acknowledged is there after every kill, and never goes back.
+//! Checks that acknowledged offset commits survive every broker kill and never move backwards.
 
 use std::io;
 use std::sync::Arc;
@@ -16,21 +16,22 @@ const OFFSET_FETCH: i16 = 9;
 const WRITERS: usize = 4;
 const GROUPS: usize = 5;
 const PARTITIONS: i32 = 3;
-/// So many commits must be acknowledged between two kills.
+/// Number of commits that must be acknowledged between two kills.
 const PROGRESS: i64 = 200;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The offsets that one writer has sent and that were acknowledged, one place for each group: a commit names all
-/// partitions of the topic with the same offset.
+/// The last sent and the last acknowledged offset of one group. Each commit sets all partitions of
+/// the topic to the same offset.
 struct Counter {
     sent: AtomicI64,
     acknowledged: AtomicI64,
 }
 
-/// Commits and kills; gives what to say about it.
+/// Commits offsets while killing the broker `rounds` times. Returns the result and the running
+/// broker.
 ///
 /// # Errors
-/// The broker does not start or does not answer.
+/// Fails if the broker does not start or does not respond.
 pub(crate) fn run(
     plan: &Plan,
     mut broker: Broker,
@@ -57,7 +58,7 @@ pub(crate) fn run(
     let mut told = Ok(());
     for _ in 0..rounds {
         await_progress(&counters)?;
-        // The moment of the kill is what the test is about.
+        // Sleep on purpose, so that the kill happens at a random time.
         thread::sleep(Duration::from_millis(seeded.below(500)));
         broker.kill()?;
         broker = Broker::start(plan)?;
@@ -97,7 +98,7 @@ fn group_of(number: usize) -> String {
     format!("offsets-{number}")
 }
 
-/// Commits for each of a writer's groups in turn.
+/// Commits offsets for each of a writer's groups in round-robin order.
 fn commit_all(port: u16, writer: usize, counters: &[Counter], ending: &AtomicBool) {
     let mut wire = None;
     let mut turn = 0;
@@ -113,14 +114,14 @@ fn commit_all(port: u16, writer: usize, counters: &[Counter], ending: &AtomicBoo
                 counter.acknowledged.store(offset, Ordering::SeqCst);
                 turn += 1;
             }
-            // It is being loaded; the next offset is sent then.
+            // The group coordinator is still loading; retry with the next offset.
             Ok(_) => {}
             Err(_) => wire = None,
         }
     }
 }
 
-/// Commits one offset for all partitions; the first error of any of them.
+/// Commits one offset for all partitions. Returns the first non-zero error code, or 0.
 fn commit(wire: &mut Wire, group: &str, offset: i64) -> io::Result<i64> {
     let body = Bytes::default().text(group).i32(-1).text("").i64(-1).i32(1).text(TOPIC);
     let body = body.i32(PARTITIONS);
@@ -137,8 +138,8 @@ fn commit(wire: &mut Wire, group: &str, offset: i64) -> io::Result<i64> {
     Ok(first)
 }
 
-/// Every group's offset is one that was sent, not older than what was acknowledged or seen before, and the same in
-/// every partition, because a commit is whole.
+/// Checks that each group's offset was actually sent, is not below any acknowledged or previously
+/// fetched offset, and is equal in all partitions (commits are atomic).
 fn check(port: u16, counters: &[Counter], found: &mut [i64]) -> Result<(), String> {
     let mut wire = Wire::connect(port).map_err(|error| error.to_string())?;
     for (number, counter) in counters.iter().enumerate() {
@@ -150,7 +151,7 @@ fn check(port: u16, counters: &[Counter], found: &mut [i64]) -> Result<(), Strin
         for offset in &offsets {
             if *offset < least || *offset > sent || *offset != offsets[0] {
                 return Err(format!(
-                    "{group} stands at {offsets:?}: acknowledged {acknowledged}, seen before {}, sent {sent}",
+                    "{group} has offsets {offsets:?}: acknowledged {acknowledged}, seen before {}, sent {sent}",
                     found[number]
                 ));
             }
@@ -160,7 +161,7 @@ fn check(port: u16, counters: &[Counter], found: &mut [i64]) -> Result<(), Strin
     Ok(())
 }
 
-/// A group's offsets, once its home has loaded them.
+/// Fetches a group's offsets, retrying while the group coordinator is loading.
 fn fetch(wire: &mut Wire, group: &str) -> io::Result<Vec<i64>> {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -1,4 +1,5 @@
-//! The topic of offsets, as others read it: by a decoder in another language, and by Kafka's own formatter.
+//! Reads the offsets topic with external tools: an independent Python decoder and Kafka's own
+//! formatter.
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -6,13 +7,13 @@ use std::process::{Command, Stdio};
 use tests::broker::Plan;
 use tests::place;
 
-/// What it is called beside the clients.
+/// The name of this case in `--only` and in the output.
 pub(crate) const NAME: &str = "offsets-topic";
 
-/// Runs the decoder; gives the last that it says.
+/// Runs the decoder and returns its last line of output.
 ///
 /// # Errors
-/// It cannot be run.
+/// Fails if the decoder cannot be started.
 pub(crate) fn run(plan: &Plan) -> io::Result<Result<String, String>> {
     let (python, kafka) =
         (place::tools().join("venv/bin/python"), place::tools().join("java/kafka"));
@@ -29,6 +30,6 @@ pub(crate) fn run(plan: &Plan) -> io::Result<Result<String, String>> {
         .output()?;
     let output = String::from_utf8_lossy(&done.stdout);
     let errors = String::from_utf8_lossy(&done.stderr);
-    let said = output.lines().last().or(errors.lines().last()).unwrap_or("no word").to_owned();
+    let said = output.lines().last().or(errors.lines().last()).unwrap_or("no output").to_owned();
     Ok(if done.status.success() { Ok(said) } else { Err(said) })
 }

@@ -1,4 +1,4 @@
-//! What the members of one group say, and whether it is what must be.
+//! Runs the members of one consumer group, records their output and checks it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,13 +9,13 @@ use tests::members::Members;
 use tests::programs::Program;
 use tests::wire::{Bytes, Wire};
 
-/// Whatever a group is to do, it does it within this time or not at all.
+/// Timeout for each step of a scenario.
 const PATIENCE: Duration = Duration::from_secs(90);
 const OFFSET_FETCH: i16 = 9;
-/// Its home is being loaded, or is not known: ask again.
+/// Retriable errors: the group coordinator is loading, unavailable or has moved.
 const TRANSIENT: [i64; 3] = [14, 15, 16];
 
-/// What a member said.
+/// An event reported by a member.
 #[derive(Debug)]
 enum Word {
     Assigned,
@@ -23,7 +23,7 @@ enum Word {
     Committed,
 }
 
-/// A group and all that its members have said.
+/// A consumer group under test, with all events its members have reported.
 pub(crate) struct Story {
     client: Program,
     plan: Plan,
@@ -41,32 +41,32 @@ impl Story {
         format!("group-{}", self.client.name)
     }
 
-    /// One more member.
+    /// Starts another member that uses the group's default client.
     pub(crate) fn join(&mut self) -> io::Result<()> {
         let client = self.client.clone();
         self.join_as(&client)
     }
 
-    /// One more member, which may be another client.
+    /// Starts another member that uses the given client.
     pub(crate) fn join_as(&mut self, client: &Program) -> io::Result<()> {
         let command = client.command(&[&self.plan.bootstrap(), &self.group(), &self.topic]);
         let name = format!("{}.{}.log", self.client.name, self.members.count());
         self.members.join(command, &self.plan.dir.with_extension(name))
     }
 
-    /// A member is no more, without a word.
+    /// Kills a member, so that it does not leave the group cleanly.
     pub(crate) fn kill(&mut self, number: usize) -> io::Result<()> {
         self.members.kill(number)
     }
 
-    /// Each of these members has something to read.
+    /// Waits until each of these members reports a consumed record.
     pub(crate) fn all_read(&mut self, members: &[usize]) -> Result<(), String> {
         self.members.all_say(members, |word| matches!(word, Word::Read { .. }))
     }
 
-    /// The group has read beyond what there is now, in each partition.
+    /// Waits until the group has consumed past `ends` in every partition.
     pub(crate) fn reaches(&mut self, ends: &[i64]) -> Result<(), String> {
-        self.members.wait("the group reads on in every partition", |members| {
+        self.members.wait("the group makes progress in every partition", |members| {
             let mut newest = vec![-1; ends.len()];
             for (_, word) in &members.words {
                 if let Word::Read { partition, offset, .. } = word {
@@ -77,43 +77,43 @@ impl Story {
         })
     }
 
-    /// The group has read everything.
+    /// Waits until the group has consumed every record below `ends`.
     pub(crate) fn reads_all(&mut self, ends: &[i64]) -> Result<(), String> {
         let done = |members: &mut Members<Word>| unseen(&members.words, ends).is_empty();
         self.members.wait("the group reads everything", done)
     }
 
-    /// The broker tells that the group has committed everything.
+    /// Waits until the group's committed offsets equal `ends`.
     pub(crate) fn commits(&mut self, ends: &[i64]) -> Result<(), String> {
         let mut told = Vec::new();
         let group = self.group();
         let done = self.members.wait("everything is committed", |_| {
-            // A broker that is about to serve is asked again.
+            // Ignore errors and retry: the broker may still be starting.
             told = committed(&self.plan, (&group, &self.topic), ends.len()).unwrap_or_default();
             told == ends
         });
         done.map_err(|why| format!("{why}: committed {told:?} of {ends:?}"))
     }
 
-    /// A member goes by itself.
+    /// Has one member leave the group cleanly.
     pub(crate) fn goes(&mut self, number: usize) -> Result<(), String> {
         self.members.leave(&[number])
     }
 
-    /// Every member that is left goes by itself.
+    /// Has all remaining members leave the group cleanly.
     pub(crate) fn leave(&mut self) -> Result<(), String> {
         let living = self.members.living();
         self.members.leave(&living)
     }
 
-    /// Whether all that was read is what was written, each record once at least, in order.
+    /// Checks that every produced record was consumed at least once, unchanged and in order.
     pub(crate) fn judge(&self, ends: &[i64]) -> Result<String, String> {
         let unseen = unseen(&self.members.words, ends);
         if !unseen.is_empty() {
             return Err(format!("{} records were never seen: {:?}", unseen.len(), unseen.first()));
         }
         let mut keys: BTreeMap<(usize, i64), &str> = BTreeMap::new();
-        // Where each member is in each partition since it was last given partitions.
+        // Each member's last offset in each partition since its latest assignment.
         let mut places: BTreeMap<(usize, usize), i64> = BTreeMap::new();
         let (mut read, mut assigned, mut committed) = (0, 0, 0);
         for (member, word) in &self.members.words {
@@ -145,7 +145,7 @@ impl Story {
     }
 }
 
-/// The records that nobody has read.
+/// Returns the partition and offset of each record that no member has consumed.
 fn unseen(words: &[(usize, Word)], ends: &[i64]) -> Vec<(usize, i64)> {
     let mut seen: Vec<BTreeSet<i64>> = vec![BTreeSet::new(); ends.len()];
     for (_, word) in words {
@@ -160,7 +160,7 @@ fn unseen(words: &[(usize, Word)], ends: &[i64]) -> Vec<(usize, i64)> {
     ends.iter().enumerate().flat_map::<Vec<_>, _>(missing).collect()
 }
 
-/// How far a group has committed in each partition of a topic.
+/// Fetches a group's committed offset for each partition of a topic.
 fn committed(plan: &Plan, (group, topic): (&str, &str), partitions: usize) -> io::Result<Vec<i64>> {
     let mut wire = Wire::connect(plan.kafka)?;
     let count = i32::try_from(partitions).unwrap_or(0);

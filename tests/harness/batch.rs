@@ -1,6 +1,6 @@
-//! Record batches (magic 2) by hand, so that they can lie.
+//! Builds record batches (magic 2) by hand, so that tests can make them invalid.
 
-/// Where the fields lie in a batch.
+/// Byte offsets of the header fields in a batch.
 pub const BASE_OFFSET: usize = 0;
 pub const LENGTH: usize = 8;
 pub const MAGIC: usize = 16;
@@ -15,7 +15,7 @@ pub const SEQUENCE: usize = 53;
 pub const COUNT: usize = 57;
 pub const RECORDS: usize = 61;
 
-/// One record with its deltas, no headers.
+/// Encodes one record with the given offset delta and no headers.
 pub fn record(delta: i64, key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut body = vec![0];
     varint(0, &mut body);
@@ -28,7 +28,7 @@ pub fn record(delta: i64, key: &[u8], value: &[u8]) -> Vec<u8> {
     sized(&body)
 }
 
-/// A record's bytes with their length before them.
+/// Prefixes a record body with its varint length.
 pub fn sized(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     varint(body.len() as i64, &mut out);
@@ -36,7 +36,7 @@ pub fn sized(body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A number in Kafka's zigzag form.
+/// Appends `number` to `out` as a zigzag varint.
 pub fn varint(number: i64, out: &mut Vec<u8>) {
     let mut rest = (number.cast_unsigned() << 1) ^ (number >> 63).cast_unsigned();
     while rest >= 0x80 {
@@ -46,13 +46,14 @@ pub fn varint(number: i64, out: &mut Vec<u8>) {
     out.push(u8::try_from(rest).unwrap_or(0));
 }
 
-/// An honest, uncompressed batch of these records, at `time` milliseconds.
+/// Builds a valid, uncompressed batch of `records` with timestamp `time` in milliseconds.
 pub fn batch(records: &[Vec<u8>], time: i64) -> Vec<u8> {
     let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
     whole(0, count, time, &records.concat())
 }
 
-/// The values in uncompressed batches, each with its offset; `None` if they are no such batches.
+/// Decodes the offset and value of each record. Returns `None` if a batch is compressed or
+/// malformed.
 pub fn values(mut batches: &[u8]) -> Option<Vec<(i64, Vec<u8>)>> {
     let mut values = Vec::new();
     while !batches.is_empty() {
@@ -77,7 +78,7 @@ pub fn values(mut batches: &[u8]) -> Option<Vec<(i64, Vec<u8>)>> {
     Some(values)
 }
 
-/// Takes a number in Kafka's zigzag form off the front.
+/// Reads a zigzag varint and advances `bytes` past it.
 fn number(bytes: &mut &[u8]) -> Option<i64> {
     let mut raw = 0;
     for shift in (0..64).step_by(7) {
@@ -90,7 +91,7 @@ fn number(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// A batch around any record section, with honest length and checksum.
+/// Wraps arbitrary record bytes in a batch header with a correct length and checksum.
 pub fn whole(attributes: i16, count: i32, time: i64, section: &[u8]) -> Vec<u8> {
     let mut out = vec![0; RECORDS];
     out[MAGIC] = 2;
@@ -109,18 +110,18 @@ pub fn whole(attributes: i16, count: i32, time: i64, section: &[u8]) -> Vec<u8> 
     out
 }
 
-/// Writes bytes over a field.
+/// Overwrites the field at byte offset `at`.
 pub fn put(batch: &mut [u8], at: usize, bytes: &[u8]) {
     batch[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-/// Makes the checksum true again.
+/// Recomputes the batch's checksum.
 pub fn sign(batch: &mut [u8]) {
     let crc = crc32c(&batch[ATTRIBUTES..]);
     put(batch, CRC, &crc.to_be_bytes());
 }
 
-/// CRC-32C, bit by bit: slow, and independent of the broker's.
+/// Bitwise CRC-32C. Slow, but independent of the broker's implementation.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     let mut crc = u32::MAX;
     for byte in bytes {

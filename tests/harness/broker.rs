@@ -1,4 +1,4 @@
-//! A broker as a process of its own: started, awaited, killed, stopped.
+//! Starts, stops and kills a broker as a child process.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -15,28 +15,28 @@ use crate::place;
 use crate::reference;
 use crate::seeded::Seeded;
 
-/// How long a broker may take until it serves.
+/// Maximum time for a broker to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long a broker may take to stop when asked.
+/// Maximum time for a broker to exit after SIGTERM.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
-/// How often a broker is asked whether it is ready.
+/// Interval between readiness probes.
 const PROBE_AGAIN: Duration = Duration::from_millis(50);
 
 /// Which broker a test runs against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Ours: `corelog dev`.
+    /// Corelog, run as `corelog dev`.
     Corelog,
-    /// Apache Kafka as it comes: it answers before the disk has the data.
+    /// Apache Kafka with default settings, which acknowledges writes before they reach the disk.
     Kafka,
-    /// Apache Kafka told to flush every message.
+    /// Apache Kafka configured to flush every message.
     KafkaFlushing,
 }
 
 impl Kind {
-    /// The kind that a name on the command line or in `BROKER` means.
+    /// Parses a broker name given on the command line or in `BROKER`.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "corelog" => Some(Self::Corelog),
@@ -47,51 +47,51 @@ impl Kind {
     }
 }
 
-/// What a process of ours is.
+/// The role in which a Corelog process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// A broker alone: `corelog dev`.
+    /// A standalone broker: `corelog dev`.
     Alone,
-    /// A broker of a cluster.
+    /// A broker in a cluster.
     Broker { id: u16, coordinators: String },
-    /// A coordinator; it listens on the native port.
+    /// A coordinator (Raft node), which listens on the native port.
     Coordinator { id: u16, quorum: String },
 }
 
-/// All that is needed to start the same broker again and again.
+/// Everything needed to start a broker, and to restart it with the same configuration.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub kind: Kind,
-    /// What it is, if it is ours.
+    /// The process's role. Ignored for Apache Kafka.
     pub role: Role,
-    /// Its data.
+    /// The data directory.
     pub dir: PathBuf,
-    /// Where its standard error goes, appended.
+    /// The file to which stderr is appended.
     pub log: PathBuf,
-    /// Where it runs.
+    /// The host on which the process runs.
     pub host: Host,
-    /// Its ports there.
+    /// The Kafka listener's port on that host.
     pub kafka: u16,
     pub native: u16,
     pub admin: u16,
-    /// More arguments of `corelog`.
+    /// Extra command-line arguments for `corelog`.
     pub arguments: Vec<String>,
-    /// More lines of Kafka's settings; they win over those that tests need.
+    /// Extra lines for Apache Kafka's properties file. They override the harness defaults.
     pub settings: String,
-    /// How Kafka's JVM is started; unless said otherwise, small and fast to start.
+    /// JVM options for Apache Kafka. The default favors a small heap and fast startup.
     pub java: Vec<String>,
-    /// What starts the program, such as `taskset -c 1`; it must become the program.
+    /// A wrapper command such as `taskset -c 1`. It must `exec` the broker.
     pub under: Vec<String>,
     pub environment: Vec<(String, String)>,
-    /// The program, when it is not the one that cargo builds.
+    /// The binary to run instead of the one that cargo builds.
     pub program: Option<PathBuf>,
 }
 
 impl Plan {
-    /// A broker over `dir`, on ports that are free now.
+    /// Creates a plan with data directory `dir` and currently free ports.
     ///
     /// # Errors
-    /// When no ports are free.
+    /// Fails if no free port is found.
     pub fn new(kind: Kind, dir: &Path, seeded: &mut Seeded) -> io::Result<Self> {
         let log = dir.with_extension("log");
         Ok(Self {
@@ -112,23 +112,23 @@ impl Plan {
         })
     }
 
-    /// What Kafka clients connect to.
+    /// Returns the bootstrap address for Kafka clients.
     pub fn bootstrap(&self) -> String {
         self.host.at(self.kafka).to_string()
     }
 
-    /// A metric of the running broker, added up over its shards.
+    /// Returns a metric of the running broker, summed over its shards.
     ///
     /// # Errors
-    /// It does not answer, or knows no such metric.
+    /// Fails if the broker does not respond or does not export the metric.
     pub fn metric(&self, name: &str) -> io::Result<f64> {
         Ok(self.metric_by_shard(name)?.iter().sum())
     }
 
-    /// A metric of each shard of the running broker.
+    /// Returns a metric's value for each shard of the running broker.
     ///
     /// # Errors
-    /// As [`Plan::metric`].
+    /// See [`LaunchPlan::metric`].
     pub fn metric_by_shard(&self, name: &str) -> io::Result<Vec<f64>> {
         let page = self.get("/metrics")?;
         let start = format!("{name}{{");
@@ -139,10 +139,11 @@ impl Plan {
         values.ok_or_else(|| io::Error::other(format!("there is no metric {name}")))
     }
 
-    /// What the running broker's admin port answers, from the status line on.
+    /// Sends an HTTP GET to the admin port and returns the whole response, including the status
+    /// line.
     ///
     /// # Errors
-    /// It does not answer.
+    /// Fails if the broker does not respond.
     pub fn get(&self, path: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.host.at(self.admin))?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
@@ -151,10 +152,11 @@ impl Plan {
         Ok(answer)
     }
 
-    /// Waits until the broker says that it is ready, or that it is not: others in its cluster could go then, or could not.
+    /// Waits until the readiness probe equals `is_ready`. While a broker is ready, other nodes of
+    /// its cluster can be stopped safely.
     ///
     /// # Errors
-    /// It says otherwise for longer than `limit`.
+    /// Fails if the probe does not reach that state within `limit`.
     pub fn await_readiness(&self, is_ready: bool, limit: Duration) -> io::Result<()> {
         let deadline = Instant::now() + limit;
         let wanted = if is_ready { "HTTP/1.1 200 " } else { "HTTP/1.1 503 " };
@@ -164,17 +166,17 @@ impl Plan {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(io::Error::other(format!("after {limit:?} it says {answer}")));
+                return Err(io::Error::other(format!("after {limit:?} the readiness probe still returns {answer}")));
             }
-            // Probes ask; nobody tells them.
+            // There is no notification for readiness, so poll.
             thread::sleep(PROBE_AGAIN);
         }
     }
 
-    /// The command line of this broker, nothing redirected yet.
+    /// Builds the broker's command, without I/O redirection.
     ///
     /// # Errors
-    /// When the program cannot be built or prepared.
+    /// Fails if the binary cannot be built or its configuration cannot be prepared.
     pub fn command(&self) -> io::Result<Command> {
         let mut command = match self.kind {
             Kind::Corelog => self.corelog()?,
@@ -220,35 +222,36 @@ impl Plan {
     }
 }
 
-/// A running broker; dropped, it is killed.
+/// A running broker process, killed on drop.
 #[derive(Debug)]
 pub struct Broker {
     child: Child,
     lines: Receiver<String>,
     started: Instant,
-    /// From the start of the process until it said that it serves.
+    /// Time from process start until the broker reported that it was ready.
     pub ready_after: Duration,
 }
 
 impl Broker {
-    /// Starts the broker and waits until it serves.
+    /// Starts the broker and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not serve in time, or ends before; the end of its log is part of the message.
+    /// Fails if the broker exits or is not ready in time. The error includes the tail of its log.
     pub fn start(plan: &Plan) -> io::Result<Self> {
         let mut broker = Self::launch(plan)?;
         broker.await_ready(plan)?;
         Ok(broker)
     }
 
-    /// Starts the process and returns at once.
+    /// Starts the process without waiting for readiness.
     ///
     /// # Errors
-    /// When the process cannot be started.
+    /// Fails if the process cannot be spawned.
     pub fn launch(plan: &Plan) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(&plan.log)?;
         if plan.program.is_some() {
-            // Coordinators of older releases do not wait for the port of one that was killed.
+            // Coordinators of older releases do not retry binding a port that a killed process
+            // still holds.
             let deadline = Instant::now() + STOPPED_WITHIN;
             let is_in_use = |error: io::Error| error.kind() == io::ErrorKind::AddrInUse;
             while TcpListener::bind(plan.host.at(plan.native)).is_err_and(is_in_use)
@@ -274,10 +277,10 @@ impl Broker {
         Ok(Self { child, lines, started, ready_after: Duration::ZERO })
     }
 
-    /// Waits until the broker says that it serves.
+    /// Waits until the broker reports that it is ready.
     ///
     /// # Errors
-    /// As [`Broker::start`].
+    /// See [`Broker::start`].
     pub fn await_ready(&mut self, plan: &Plan) -> io::Result<()> {
         if plan.kind == Kind::Corelog {
             self.await_ready_line(plan)?;
@@ -311,32 +314,32 @@ impl Broker {
         self.child.id()
     }
 
-    /// Ends the process at once with SIGKILL and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// When the process cannot be signalled or awaited.
+    /// Fails if the process cannot be signalled or awaited.
     pub fn kill(mut self) -> io::Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Asks the process to stop with SIGTERM and waits for it.
+    /// Sends SIGTERM and waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not stop in time.
+    /// Fails if the process does not exit in time.
     pub fn stop(mut self) -> io::Result<ExitStatus> {
         signal(self.pid(), "TERM")?;
         self.wait(STOPPED_WITHIN)
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to exit on its own.
     ///
     /// # Errors
-    /// When it does not end within `limit`.
+    /// Fails if the process does not exit within `limit`.
     pub fn wait(&mut self, limit: Duration) -> io::Result<ExitStatus> {
         let deadline = Instant::now() + limit;
-        // Its standard output closes when it ends; that is the event to wait for.
+        // The process's stdout closes when it exits, so wait for that.
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match self.lines.recv_timeout(left) {
@@ -349,7 +352,7 @@ impl Broker {
         }
     }
 
-    /// How the process ended, if it has.
+    /// Returns the exit status, or `None` if the process is still running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
@@ -368,16 +371,16 @@ impl Drop for Broker {
     }
 }
 
-/// Sends a signal by its short name to one process.
+/// Sends the signal with the short name `name` (such as `TERM`) to a process.
 ///
 /// # Errors
-/// When there is no such process.
+/// Fails if the process does not exist.
 pub fn signal(pid: u32, name: &str) -> io::Result<()> {
     let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status()?;
     if status.success() { Ok(()) } else { Err(io::Error::other(format!("kill -{name} {pid}"))) }
 }
 
-/// An error that carries the end of the broker's log.
+/// Builds an error that includes the last lines of the broker's log.
 fn complaint(what: &str, plan: &Plan) -> io::Error {
     let log = std::fs::read_to_string(&plan.log).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();

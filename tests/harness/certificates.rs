@@ -1,4 +1,4 @@
-//! Certificates and tokens for one test: an authority of its own, and whoever it vouches for.
+//! A per-test certificate authority that issues certificates and signs tokens.
 
 use std::fs;
 use std::io;
@@ -14,13 +14,13 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use security::base64;
 use serde_json::{Value, json};
 
-/// Signs certificates and tokens.
+/// A test CA that signs certificates and JWTs.
 pub struct Authority {
     folder: PathBuf,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
-/// A certificate and its key, in PEM.
+/// Paths of a certificate and its private key, both in PEM.
 #[derive(Debug, Clone)]
 pub struct Certificate {
     pub certificate: PathBuf,
@@ -28,10 +28,10 @@ pub struct Certificate {
 }
 
 impl Authority {
-    /// A new one, whose files are in `folder`.
+    /// Creates a self-signed CA that writes its files to `folder`.
     ///
     /// # Errors
-    /// Nothing can be written there.
+    /// Fails if `folder` is not writable.
     pub fn new(folder: &Path, name: &str) -> io::Result<Self> {
         let mut params = CertificateParams::new([]).map_err(io::Error::other)?;
         params.distinguished_name.push(DnType::CommonName, name);
@@ -42,31 +42,31 @@ impl Authority {
         Ok(Self { folder: folder.to_owned(), issuer })
     }
 
-    /// The file that those who trust it are given.
+    /// Returns the path of the CA certificate, for use as a trust store.
     pub fn file(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.pem"))
     }
 
-    /// Vouches for `name` on this machine.
+    /// Issues a certificate with common name `name`, valid for localhost.
     ///
     /// # Errors
-    /// Nothing can be written.
+    /// Fails if the files cannot be written.
     pub fn certificate(&self, name: &str) -> io::Result<Certificate> {
         self.issue(name, |_params| {})
     }
 
-    /// The same with a certificate that has run out.
+    /// Issues a certificate that has already expired.
     ///
     /// # Errors
-    /// As [`Authority::certificate`].
+    /// See [`CertificateAuthority::certificate`].
     pub fn expired(&self, name: &str) -> io::Result<Certificate> {
         self.issue(name, |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1))
     }
 
-    /// A certificate revocation list in PEM that has the certificates of these names.
+    /// Returns a PEM certificate revocation list that revokes the certificates issued for `names`.
     ///
     /// # Errors
-    /// The key cannot sign.
+    /// Fails if signing fails.
     pub fn revocation_list(&self, names: &[&str]) -> io::Result<String> {
         let since = rcgen::date_time_ymd(2020, 1, 1);
         let revoked = |name: &&str| RevokedCertParams {
@@ -106,17 +106,17 @@ impl Authority {
         Ok(files)
     }
 
-    /// The public key by which its tokens are checked, as a set of keys lists it under this id.
+    /// Returns the token verification key as a JWK with key id `id`.
     pub fn public_key(&self, id: &str) -> Value {
-        // 4, and the two coordinates.
+        // An uncompressed EC point: the byte 4, then the x and y coordinates.
         let (x, y) = self.issuer.key().public_key_raw()[1..].split_at(32);
         json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": url(x), "y": url(y) })
     }
 
-    /// A token with these claims, which says to be signed by the key of this id.
+    /// Returns an ES256 JWT with these claims and `id` as its `kid` header.
     ///
     /// # Errors
-    /// The key cannot sign.
+    /// Fails if signing fails.
     pub fn token(&self, id: &str, claims: &Value) -> io::Result<String> {
         let header = json!({ "alg": "ES256", "kid": id });
         let signed = [&header, claims].map(|it| url(it.to_string().as_bytes())).join(".");
@@ -126,7 +126,7 @@ impl Authority {
         let signature = key
             .map_err(|error| io::Error::other(error.to_string()))?
             .sign(&random, signed.as_bytes());
-        let signature = signature.map_err(|_unspecified| io::Error::other("it cannot sign"))?;
+        let signature = signature.map_err(|_unspecified| io::Error::other("cannot sign the token"))?;
         Ok(format!("{signed}.{}", url(signature.as_ref())))
     }
 }

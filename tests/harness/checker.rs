@@ -1,8 +1,9 @@
-//! Judges a history: was anything acknowledged lost, doubled, reordered, or made up?
+//! Checks a history for acknowledged records that were lost, duplicated or reordered, and for
+//! records that were never sent.
 //!
-//! Offsets are compressed to dense indices per partition before gaps are judged, because a gap in
-//! offsets is legal. The classes of anomaly are listed in [`Class`]; a run passes when none but the
-//! allowed ones occurred and enough was acknowledged for the verdict to mean something.
+//! Gaps in offsets are legal, so offsets are mapped to dense per-partition indices before skips are
+//! detected. [`Class`] lists the anomalies. A run passes if only allowed anomalies occurred and
+//! enough sends were acknowledged for the result to be meaningful.
 
 mod findings;
 mod order;
@@ -18,77 +19,79 @@ use crate::history::Entry;
 use findings::Findings;
 use view::View;
 
-/// A way in which a history can be wrong.
+/// A class of anomaly in a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
     /// Two values were seen at one offset.
     InconsistentOffset,
-    /// One value of an idempotent writer lies at more than one offset.
+    /// A value from an idempotent producer appears at more than one offset.
     Duplicate,
-    /// One value of a writer without idempotence lies at more than one offset: its retries may do that.
+    /// A value from a non-idempotent producer appears at more than one offset. Retries make this
+    /// legal.
     RetriedDuplicate,
-    /// A value was read whose send had provably failed.
+    /// A value was read although its send definitely failed.
     AbortedRead,
-    /// A value was read that nobody sent, or whose bytes are damaged.
+    /// A value was read that was never sent, or whose bytes are corrupt.
     Phantom,
     /// A value was read before its send began.
     PrematureRead,
-    /// An acknowledged value was passed over: later offsets were read, it never was.
+    /// An acknowledged value was never read, although later offsets were.
     LostWrite,
-    /// An acknowledged value is not in the log that the last, fresh consumer read.
+    /// An acknowledged value is missing from the final read of the log by a fresh consumer.
     Unseen,
-    /// A value was read by somebody and is no longer in the log at the end.
+    /// A value was consumed earlier but is missing from the log at the end.
     Vanished,
     /// A consumer went backwards, or read an offset twice.
     NonmonotonicPoll,
     /// A consumer skipped a record that exists.
     PollSkip,
-    /// A writer's later record was acknowledged at a lower offset than its earlier one.
+    /// A producer's later record was acknowledged at a lower offset than its earlier one.
     NonmonotonicSend,
-    /// A writer's records lie in the log in another order than they were sent.
+    /// A producer's records are stored in a different order than they were sent.
     Reordered,
     /// A send that began after another was acknowledged got a lower offset.
     RealtimeRegression,
-    /// The drain did not happen, or left a partition out.
+    /// The final read of the log (the drain) did not run, or missed a partition.
     Undrained,
     /// Too few sends were acknowledged for the run to prove anything.
     TooFew,
 }
 
-/// What a run may show, and how much it must.
+/// Requirements that a run must meet to pass.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
-    /// At least so many sends must have been acknowledged.
+    /// Minimum number of acknowledged sends.
     pub acknowledged_min: usize,
 }
 
-/// The verdict over one history.
+/// The result of checking one history.
 #[derive(Debug, Default, Clone)]
 pub struct Report {
-    /// Sends acknowledged, proven failed, and unknown.
+    /// Number of acknowledged sends; `failed` and `unknown` count the other outcomes.
     pub ok: usize,
     pub failed: usize,
     pub unknown: usize,
-    /// Records that live consumers read, and that the drain read.
+    /// Records read by consumers during the run; `drained` counts those of the final read.
     pub polled: usize,
     pub drained: usize,
-    /// The longest time from an acknowledgement to the record's first reading by a live consumer.
+    /// Longest time from a record's acknowledgement to its first read by a consumer, in
+    /// nanoseconds.
     pub worst_lag_ns: u64,
     findings: Findings<Class>,
 }
 
 impl Report {
-    /// How often a class occurred.
+    /// Returns the number of anomalies of this class.
     pub fn count(&self, class: Class) -> usize {
         self.findings.count(class)
     }
 
-    /// Whether nothing happened that must not happen.
+    /// Returns whether only allowed anomalies occurred.
     pub fn passed(&self) -> bool {
         self.classes().iter().all(|class| *class == Class::RetriedDuplicate)
     }
 
-    /// The classes that occurred.
+    /// Returns the anomaly classes that occurred.
     pub fn classes(&self) -> Vec<Class> {
         self.findings.classes()
     }
@@ -114,7 +117,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Judges a history.
+/// Checks a history for all anomaly classes.
 pub fn check(history: &[Entry], rules: Rules) -> Report {
     let mut report = Report::default();
     let view = View::of(history, &mut report);

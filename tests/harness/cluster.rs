@@ -1,4 +1,4 @@
-//! Coordinators and brokers as processes of their own, each of which can be killed and started again.
+//! A cluster of coordinator and broker processes, each of which can be killed and restarted.
 
 use std::fs;
 use std::io;
@@ -16,70 +16,72 @@ use crate::network::{Host, Network};
 use crate::place;
 use crate::seeded::Seeded;
 
-/// Nobody tells when the metadata changes: it is asked for again after this time.
+/// Interval for polling metadata, since brokers do not push changes to clients.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// A refused election is asked for again after this time: a replica may have fallen behind for a moment.
+/// Delay before retrying a preferred leader election, which fails while the replica briefly lags.
 const ELECT_AGAIN: Duration = Duration::from_secs(2);
 
-/// A process of the cluster; it may be dead at the moment.
+/// A coordinator or broker of the cluster, which may currently be stopped.
 #[derive(Debug)]
 pub struct Member {
-    /// Its number among its kind.
+    /// The broker id or coordinator id.
     pub id: u16,
     pub plan: Plan,
     pub process: Option<Broker>,
     is_paused: bool,
-    /// It does not hear all others, or they do not hear it.
+    /// Whether the node is partitioned from some other nodes, in either direction.
     is_cut_off: bool,
 }
 
-/// From one host to another, in this direction only.
+/// A one-way network link from the first host to the second.
 pub type Way = (Host, Host);
 
-/// What a cluster is made of.
+/// The size and configuration of a cluster.
 #[derive(Debug, Default)]
 pub struct Shape {
     pub coordinators: u16,
     pub brokers: u16,
-    /// More arguments of each broker.
+    /// Extra command-line arguments for each broker.
     pub arguments: Vec<String>,
-    /// Kafka's broker settings that count where nobody has set them.
+    /// Cluster-wide defaults for Kafka broker configs.
     pub defaults: Vec<(&'static str, u32)>,
-    /// What starts each process, as in [`Plan::under`].
+    /// A wrapper command for each process; see [`LaunchPlan::wrapper`].
     pub under: Vec<String>,
-    /// What each member runs instead of today's program.
+    /// The binary that each node runs instead of the current build.
     pub program: Option<PathBuf>,
-    /// Where each member gets a host of its own; without one they share this machine's loopback.
+    /// The network on which each node gets its own host. If `None`, all nodes share the loopback
+    /// interface.
     pub network: Option<Network>,
 }
 
-/// A whole cluster; dropped, it is killed.
+/// A running cluster. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Cluster {
     pub coordinators: Vec<Member>,
     pub brokers: Vec<Member>,
-    /// Where the members keep their data.
+    /// The parent of the nodes' data directories.
     pub dir: PathBuf,
     arguments: Vec<String>,
     under: Vec<String>,
-    /// The last to be dropped: processes run on its hosts.
+    /// Must be dropped last, because the processes run on its hosts.
     network: Option<Network>,
 }
 
 impl Member {
-    /// Starts it again and waits until it serves.
+    /// Starts the node and waits until it is ready.
     ///
     /// # Errors
-    /// As [`Broker::start`].
+    /// See [`Broker::start`].
     pub fn start(&mut self) -> io::Result<()> {
         self.process = Some(Broker::start(&self.plan)?);
         Ok(())
     }
 
-    /// Starts it over files that may be damaged. If it refuses them it has to say so in a line, which is returned.
+    /// Starts the node on files that may be corrupt. Returns the node's one-line error message if
+    /// it declines to start.
     ///
     /// # Errors
-    /// It neither serves nor ends as a program does that refuses to start.
+    /// Fails if the node neither becomes ready nor exits with a regular startup error.
     pub fn start_or_refuse(&mut self) -> io::Result<Option<String>> {
         let mut process = Broker::launch(&self.plan)?;
         let Err(error) = process.await_ready(&self.plan) else {
@@ -93,10 +95,10 @@ impl Member {
         if is_refusal { Ok(Some(last.into())) } else { Err(error) }
     }
 
-    /// Starts it where it must refuse to run; what it says last.
+    /// Starts a node that is expected to fail, and returns its error message.
     ///
     /// # Errors
-    /// It runs on, or ends in another way.
+    /// Fails if the node keeps running or exits without a regular startup error.
     pub fn refusal(&self, limit: Duration) -> io::Result<String> {
         let mut process = Broker::launch(&self.plan)?;
         let status = process.wait(limit)?;
@@ -105,75 +107,75 @@ impl Member {
         if status.code() == Some(1) && last.starts_with("corelog: ") {
             return Ok(last.to_owned());
         }
-        Err(io::Error::other(format!("it ended with {status} and says last: {last}")))
+        Err(io::Error::other(format!("the node exited with {status}; last log line: {last}")))
     }
 
-    /// Starts it again and returns at once.
+    /// Starts the node without waiting for readiness.
     ///
     /// # Errors
-    /// As [`Broker::launch`].
+    /// See [`Broker::launch`].
     pub fn launch(&mut self) -> io::Result<()> {
         self.process = Some(Broker::launch(&self.plan)?);
         Ok(())
     }
 
-    /// Ends it at once.
+    /// Kills the node with SIGKILL.
     ///
     /// # Errors
-    /// It cannot be signalled.
+    /// Fails if the process cannot be signalled.
     pub fn kill(&mut self) -> io::Result<()> {
         self.is_paused = false;
         self.process.take().map_or(Ok(()), Broker::kill)
     }
 
-    /// Asks it to stop, and waits until it has.
+    /// Sends SIGTERM and waits for the node to exit.
     ///
     /// # Errors
-    /// It does not, or says that something went wrong.
+    /// Fails if the node does not exit in time or exits with an error.
     pub fn stop(&mut self) -> io::Result<()> {
         let Some(process) = self.process.take() else { return Ok(()) };
         let status = process.stop()?;
         if status.success() {
             Ok(())
         } else {
-            Err(io::Error::other(format!("it ended with {status}")))
+            Err(io::Error::other(format!("the node exited with {status}")))
         }
     }
 
-    /// Has it stand still: its connections stay open, and it answers nothing.
+    /// Pauses the node with SIGSTOP. Its connections stay open, but it does not respond.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn pause(&mut self) -> io::Result<()> {
         self.is_paused = true;
         self.signal("STOP")?;
         let pid = self.process.as_ref().map_or(0, Broker::pid);
-        // On a busy machine some of its threads go on for a while.
+        // On a busy machine, some threads keep running for a while after the signal.
         while !stands_still(pid)? {
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())
     }
 
-    /// Lets it go on.
+    /// Resumes a paused node.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn resume(&mut self) -> io::Result<()> {
         self.is_paused = false;
         self.signal("CONT")
     }
 
-    /// Sends it a signal by its short name.
+    /// Sends the signal with the short name `name` to the node.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the node is not running.
     pub fn signal(&self, name: &str) -> io::Result<()> {
-        let process = self.process.as_ref().ok_or_else(|| io::Error::other("it does not run"))?;
+        let process = self.process.as_ref().ok_or_else(|| io::Error::other("the node is not running"))?;
         signal(process.pid(), name)
     }
 
-    /// A coordinator as the quorum names it: `2@host:port`.
+    /// Returns this coordinator's entry in the voter list, such as `2@host:port`.
     pub fn voter(&self) -> String {
         format!("{}@{}", self.id, native(&self.plan))
     }
@@ -187,7 +189,7 @@ impl Member {
 fn stands_still(pid: u32) -> io::Result<bool> {
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
         let stat = fs::read_to_string(thread?.path().join("stat"))?;
-        // The state follows the name, which may have any letters.
+        // The state follows the thread name, which may contain any character.
         let state = stat.rsplit_once(')').and_then(|(_, rest)| rest.trim_start().chars().next());
         if state != Some('T') {
             return Ok(false);
@@ -197,10 +199,11 @@ fn stands_still(pid: u32) -> io::Result<bool> {
 }
 
 impl Cluster {
-    /// Starts coordinators and brokers over directories below `dir`, and waits until all serve.
+    /// Starts coordinators and brokers with data directories under `dir`, and waits until all are
+    /// ready.
     ///
     /// # Errors
-    /// One of them does not start; the end of its log is part of the message.
+    /// Fails if a node does not start. The error includes the tail of its log.
     pub fn start(dir: &Path, mut shape: Shape, seeded: &mut Seeded) -> io::Result<Self> {
         let mut plans = Vec::new();
         for id in 1..=shape.coordinators {
@@ -232,7 +235,7 @@ impl Cluster {
             under: shape.under,
             network: shape.network,
         };
-        // They need each other to be ready, so all processes start first.
+        // Coordinators need a quorum to become ready, so launch all of them before waiting.
         cluster.coordinators.iter_mut().try_for_each(Member::launch)?;
         cluster.await_all()?;
         for _ in 0..shape.brokers {
@@ -244,11 +247,11 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts one broker alone, with a coordinator in its process. Two more coordinators and two more brokers are there and
-    /// are to be started.
+    /// Starts one standalone broker with an embedded coordinator. Also prepares two more
+    /// coordinators and two more brokers, without starting them.
     ///
     /// # Errors
-    /// As [`Cluster::start`].
+    /// See [`Cluster::start`].
     pub fn begin(dir: &Path, arguments: Vec<String>, seeded: &mut Seeded) -> io::Result<Self> {
         let mut first = Plan::new(Kind::Corelog, &dir.join("broker-1"), seeded)?;
         let coordinator = first.host.at(place::free_port(seeded)?).to_string();
@@ -276,10 +279,10 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// One more broker, which is to be started.
+    /// Adds a broker without starting it.
     ///
     /// # Errors
-    /// No port is free.
+    /// Fails if no port is free.
     pub fn add_broker(&mut self, seeded: &mut Seeded) -> io::Result<&mut Member> {
         let id = self.brokers.last().map_or(1, |last| last.id + 1);
         let mut plan = Plan::new(Kind::Corelog, &self.dir.join(format!("broker-{id}")), seeded)?;
@@ -296,16 +299,16 @@ impl Cluster {
         Ok(&mut self.brokers[at])
     }
 
-    /// Whether members can be cut off from each other.
+    /// Returns whether network partitions can be injected.
     pub fn can_be_cut(&self) -> bool {
         self.network.is_some()
     }
 
-    /// Cuts the ways between members; clients still reach everybody. Who is in `away` is not asked about partitions until
-    /// the ways are [mended](Self::mend).
+    /// Drops all traffic on `links`; clients can still reach every node. Brokers in `isolated` are
+    /// not queried for metadata until the links are [healed](Self::heal).
     ///
     /// # Errors
-    /// The cluster has no network.
+    /// Fails if the cluster has no [`Network`].
     pub fn cut(&mut self, ways: &[Way], away: &[u16]) -> io::Result<()> {
         for (from, to) in ways {
             from.silence(to)?;
@@ -319,7 +322,7 @@ impl Cluster {
     /// Undoes [`Cluster::cut`].
     ///
     /// # Errors
-    /// The ways were not cut.
+    /// Fails if the links were not cut.
     pub fn mend(&mut self, ways: &[Way]) -> io::Result<()> {
         for (from, to) in ways {
             from.unsilence(to)?;
@@ -328,10 +331,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until everybody that was launched serves.
+    /// Waits until every launched node is ready.
     ///
     /// # Errors
-    /// As [`Broker::await_ready`].
+    /// See [`Broker::await_ready`].
     pub fn await_all(&mut self) -> io::Result<()> {
         for member in self.coordinators.iter_mut().chain(&mut self.brokers) {
             let plan = &member.plan;
@@ -344,7 +347,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What Kafka clients connect to: any of the brokers that run.
+    /// Returns the bootstrap addresses of all reachable brokers, separated by commas.
     pub fn bootstrap(&self) -> String {
         let addresses: Vec<String> = self.answering().map(|it| it.plan.bootstrap()).collect();
         addresses.join(",")
@@ -354,27 +357,28 @@ impl Cluster {
         self.brokers.iter().filter(|member| member.answers())
     }
 
-    /// The partitions, as the first broker sees them that answers.
+    /// Returns the partition metadata from the first reachable broker.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no broker is reachable.
     pub fn layout(&self) -> io::Result<Vec<Partition>> {
         let first = self.answering().next();
-        let first = first.ok_or_else(|| io::Error::other("no broker runs"))?;
+        let first = first.ok_or_else(|| io::Error::other("no broker is reachable"))?;
         layout::ask(first.kafka())
     }
 
-    /// Waits until there are partitions and all are as they are `wanted`, in the eyes of every broker that answers.
+    /// Waits until every reachable broker reports at least one partition and all partitions satisfy
+    /// `wanted`.
     ///
     /// # Errors
-    /// They are not within `limit`; what is seen instead is part of the message.
+    /// Fails after `limit`. The error describes what a broker reported instead.
     pub fn await_layout(
         &self,
         limit: Duration,
         wanted: impl Fn(&Partition) -> bool,
     ) -> io::Result<()> {
         let unwanted = |member: &Member| match layout::ask(member.kafka()) {
-            // It has not heard of the topics yet.
+            // The broker has not received the topics' metadata yet.
             Ok(partitions) if partitions.is_empty() => {
                 Some(format!("broker {} sees no partition", member.id))
             }
@@ -396,10 +400,11 @@ impl Cluster {
         }
     }
 
-    /// Has the partitions led by the first of the replicas that `order` names for each, and waits until they are.
+    /// Reassigns each partition to the replica list that `order` returns, and waits until the first
+    /// replica is the leader.
     ///
     /// # Errors
-    /// They are not within `limit`, or `corelog cluster` fails.
+    /// Fails after `limit`, or if `corelog cluster` fails.
     pub fn prefer(
         &self,
         limit: Duration,
@@ -429,18 +434,18 @@ impl Cluster {
         }
     }
 
-    /// Runs `corelog cluster` and returns what it prints.
+    /// Runs `corelog cluster` and returns its stdout.
     ///
     /// # Errors
-    /// It fails; what it says is part of the message.
+    /// Fails if the command fails. The error includes its stderr.
     pub fn command(&self, arguments: &[&str]) -> io::Result<String> {
         self.corelog(&[&["cluster"], arguments].concat())
     }
 
-    /// Runs `corelog` against the brokers and returns what it prints.
+    /// Runs `corelog` against the brokers and returns its stdout.
     ///
     /// # Errors
-    /// It fails; what it says is part of the message.
+    /// Fails if the command fails. The error includes its stderr.
     pub fn corelog(&self, arguments: &[&str]) -> io::Result<String> {
         let mut command = Command::new(place::corelog()?);
         let output = command.args(arguments).args(["--bootstrap", &self.bootstrap()]).output()?;

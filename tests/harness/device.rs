@@ -1,10 +1,10 @@
-//! A disk that can lose its power: a file system over a block device with a volatile write cache.
+//! A disk that can lose power: a file system on a block device with a volatile write cache.
 //!
-//! What is written stays in the cache until it is flushed or written through. A cut keeps, of every
-//! unflushed sector, one of the versions that were in the cache or the old contents, as the seed
-//! decides; then the device is dead, and what is left can be mounted again. The device is served over
-//! NBD, turned into a file by `nbdfuse`, into a block device by a loop, and carries ext4; so a flush
-//! that the kernel does not send is a flush that does not happen.
+//! Writes stay in the cache until they are flushed or written through. On a power cut, each
+//! unflushed sector keeps either its old contents or one of its cached versions, chosen by the
+//! seed. The device then fails all requests, and the image can be mounted again. The device is
+//! served over NBD, exposed as a file by `nbdfuse`, attached as a loop device and formatted with
+//! ext4, so only flushes that the kernel really issues take effect.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,10 +20,10 @@ use crate::nbd;
 use crate::place;
 use crate::seeded::Seeded;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
 
-/// What is on the platter, what is in the cache, and what has happened.
+/// The simulated disk: stable storage, volatile write cache and operation counters.
 #[derive(Debug)]
 pub struct Medium {
     stable: File,
@@ -36,10 +36,10 @@ pub struct Medium {
     writes: u64,
 }
 
-/// What a cut did.
+/// Statistics of one power cut.
 #[derive(Debug, Clone, Copy)]
 pub struct Cut {
-    /// Unflushed sectors, and how many of them the disk still has in some version.
+    /// Number of unflushed sectors; `kept` counts those of which some version survived.
     pub unflushed: usize,
     pub kept: usize,
     pub flushes: u64,
@@ -95,7 +95,7 @@ impl Medium {
         self.alive()?;
         self.flushes += 1;
         if std::mem::take(&mut self.fail_flush) {
-            // A disk that fails a flush may have dropped what it held, and says so only once.
+            // A disk that fails a flush may drop its cache, and reports the failure only once.
             self.volatile.clear();
             return Err(io::Error::other("the flush failed"));
         }
@@ -129,19 +129,19 @@ impl Medium {
     }
 }
 
-/// A mounted file system over a [`Medium`]. Dropped, it is taken apart.
+/// A file system mounted on a [`Medium`]. Dropping it unmounts and detaches the device.
 #[derive(Debug)]
 pub struct Device {
     medium: Arc<Mutex<Medium>>,
     fuse: Child,
     node: PathBuf,
     looped: String,
-    /// Where it is mounted.
+    /// The mount point.
     pub mount: PathBuf,
 }
 
 impl Device {
-    /// Why devices cannot be made on this machine, if they cannot.
+    /// Returns the reason if this machine cannot create such devices.
     pub fn missing() -> Option<String> {
         let absent: Vec<&str> = ["nbdfuse", "losetup", "mkfs.ext4", "mount", "fusermount3"]
             .into_iter()
@@ -157,19 +157,19 @@ impl Device {
         if root { None } else { Some("mounting needs root".into()) }
     }
 
-    /// Makes an empty file system of `megabytes` in a new image file.
+    /// Creates an image file of `megabytes` MiB with an empty ext4 file system.
     ///
     /// # Errors
-    /// When the image cannot be made.
+    /// Fails if the image cannot be created or formatted.
     pub fn format(image: &Path, megabytes: u64) -> io::Result<()> {
         File::create(image)?.set_len(megabytes << 20)?;
         run("mkfs.ext4", |command| command.args(["-q", "-F", "-E", "nodiscard"]).arg(image))
     }
 
-    /// Mounts an image. `dir` holds its socket and its mount points.
+    /// Mounts an image. The NBD socket and the mount points are created in `dir`.
     ///
     /// # Errors
-    /// When one of the layers cannot be made.
+    /// Fails if the NBD server, the FUSE file, the loop device or the mount cannot be set up.
     pub fn mount(image: &Path, dir: &Path) -> io::Result<Self> {
         let medium = Arc::new(Mutex::new(Medium::open(image)?));
         let (socket, node, mount) = (dir.join("nbd"), dir.join("node"), dir.join("disk"));
@@ -213,30 +213,30 @@ impl Device {
     }
 
     fn medium(&self) -> io::Result<MutexGuard<'_, Medium>> {
-        self.medium.lock().map_err(|_poisoned| io::Error::other("the medium is broken"))
+        self.medium.lock().map_err(|_poisoned| io::Error::other("the medium's lock is poisoned"))
     }
 
-    /// Takes the power away: from now on every request fails. The image holds what survived.
+    /// Cuts the power, so that every later request fails. The image holds the data that survived.
     ///
     /// # Errors
-    /// When the image cannot be written.
+    /// Fails if the image cannot be written.
     pub fn cut(&self, seeded: &mut Seeded) -> io::Result<Cut> {
         self.medium()?.cut(seeded)
     }
 
-    /// The next flush fails and loses what was unflushed; the ones after it succeed.
+    /// Makes the next flush fail and drop all unflushed data. Later flushes succeed.
     ///
     /// # Errors
-    /// When the medium is broken.
+    /// Fails if the medium's lock is poisoned.
     pub fn fail_next_flush(&self) -> io::Result<()> {
         self.medium()?.fail_flush = true;
         Ok(())
     }
 
-    /// Whether a flush that was to fail has been asked for.
+    /// Returns whether the flush armed by [`Device::fail_next_flush`] has happened.
     ///
     /// # Errors
-    /// When the medium is broken.
+    /// Fails if the medium's lock is poisoned.
     pub fn flush_has_failed(&self) -> io::Result<bool> {
         Ok(!self.medium()?.fail_flush)
     }
@@ -244,7 +244,7 @@ impl Device {
 
 impl Drop for Device {
     fn drop(&mut self) {
-        // The layers above must be free of users; a lazy unmount frees them when they are not.
+        // Unmounting fails while the file system is in use; fall back to a lazy unmount.
         let mount = &self.mount;
         if run("umount", |command| command.arg(mount)).is_err() {
             let _lazily = run("umount", |command| command.arg("-l").arg(mount));
@@ -262,7 +262,7 @@ impl Drop for Device {
     }
 }
 
-/// A tool on the search path, or where tools of the administrator are.
+/// Finds a tool in `PATH`, `/usr/sbin` or `/sbin`.
 fn tool(name: &str) -> Option<PathBuf> {
     let places = ["/usr/sbin", "/sbin"].map(|place| Path::new(place).join(name));
     place::program(name).or_else(|| places.into_iter().find(|file| file.is_file()))
@@ -272,7 +272,7 @@ fn command(name: &str) -> io::Result<Command> {
     tool(name).map(Command::new).ok_or_else(|| io::Error::other(format!("no {name}")))
 }
 
-/// Runs a tool of the system; what it says is told only when it fails.
+/// Runs a system tool. Its stderr is reported only if it fails.
 pub(crate) fn run(
     name: &str,
     arguments: impl FnOnce(&mut Command) -> &mut Command,

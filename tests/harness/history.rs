@@ -1,4 +1,4 @@
-//! What clients saw, one line of JSON per finished operation, as their programs write it.
+//! The history that test clients record: one JSON line per completed operation.
 
 pub mod transactions;
 
@@ -8,21 +8,21 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// The value a reader reports when a record's bytes are not what any writer sends.
+/// The value a consumer reports for a record whose bytes no producer could have sent.
 pub const DAMAGED: u64 = u64::MAX;
 
 /// Nanoseconds of the machine's monotonic clock, which all processes of a run share.
 pub type Instant = u64;
 
-/// How a send ended.
+/// The outcome of a send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     /// Acknowledged.
     Ok,
-    /// Proven not to have been applied.
+    /// Definitely not applied.
     Fail,
-    /// Unknown: it may or may not be in the log.
+    /// Unknown: the record may or may not have been appended.
     Info,
 }
 
@@ -30,9 +30,10 @@ pub enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "lowercase")]
 pub enum Entry {
-    /// A writer introduces itself before its first send.
+    /// Declares a producer before its first send.
     Writer { w: String, idempotent: bool },
-    /// One record sent. `p` is topic/partition, `v` unique in the whole history and rising per writer.
+    /// One sent record. `p` is topic/partition; `v` is unique in the history and increases per
+    /// producer.
     Send {
         w: String,
         p: String,
@@ -46,16 +47,16 @@ pub enum Entry {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         error: String,
     },
-    /// Records read in one poll by a consumer that was assigned the partition once, from its start.
+    /// Records returned by one poll of a consumer that reads the partition from its start.
     Poll { w: String, p: String, t0: Instant, t1: Instant, r: Vec<(u64, u64)> },
-    /// Records read by the fresh consumer that empties every partition after the last fault.
+    /// Records read by the fresh consumer that drains every partition after the last fault.
     Drain { p: String, r: Vec<(u64, u64)> },
 }
 
-/// Reads a history file. A last line cut short by the end of its writer is left out.
+/// Reads a history file, ignoring a truncated last line.
 ///
 /// # Errors
-/// When the file cannot be read, or a line other than the last is not an entry.
+/// Fails if the file cannot be read, or if a line other than the last cannot be parsed.
 pub fn read(path: &Path) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut lines = BufReader::new(File::open(path)?).split(b'\n').peekable();

@@ -1,19 +1,19 @@
-//! Who leads the partitions and which replicas are in sync, as a broker tells Kafka clients.
+//! Fetches partition leaders and ISRs from a broker with a Kafka Metadata request.
 
 use std::io;
 use std::net::SocketAddr;
 
 use crate::wire::{Answer, Bytes, METADATA, Wire};
 
-/// The newest version of the request that is still rigid; the first with leader epochs.
+/// An old, non-flexible Metadata version; the first that includes leader epochs.
 const VERSION: i16 = 7;
 
-/// One partition; brokers go by their numbers.
+/// Metadata of one partition. Replicas are given as broker ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
     pub topic: String,
     pub index: i64,
-    /// Negative when nobody leads.
+    /// The leader's broker id; negative if there is no leader.
     pub leader: i64,
     pub leader_epoch: i64,
     pub replicas: Vec<i64>,
@@ -21,16 +21,16 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Whether somebody leads, and nobody lags.
+    /// Returns whether the partition has a leader and all replicas are in sync.
     pub fn is_whole(&self) -> bool {
         self.leader >= 0 && self.in_sync.len() == self.replicas.len()
     }
 }
 
-/// Asks the broker that listens there.
+/// Fetches the metadata of all partitions from `broker`.
 ///
 /// # Errors
-/// When it does not answer.
+/// Fails if the broker does not respond.
 pub fn ask(broker: SocketAddr) -> io::Result<Vec<Partition>> {
     let (_, mut answer) = metadata(broker)?;
     let mut partitions = Vec::new();
@@ -51,15 +51,15 @@ pub fn ask(broker: SocketAddr) -> io::Result<Vec<Partition>> {
     Ok(partitions)
 }
 
-/// The numbers of the brokers that it tells its clients of.
+/// Returns the broker ids that `broker` advertises to clients.
 ///
 /// # Errors
-/// When it does not answer.
+/// Fails if the broker does not respond.
 pub fn brokers(broker: SocketAddr) -> io::Result<Vec<i64>> {
     Ok(metadata(broker)?.0)
 }
 
-/// The brokers, and the answer from where the topics begin.
+/// Returns the broker ids, and the response positioned at its topic array.
 fn metadata(broker: SocketAddr) -> io::Result<(Vec<i64>, Answer)> {
     let every_topic = Bytes::default().i32(-1).i8(0);
     let mut answer = Wire::connect_to(broker)?.call(METADATA, VERSION, &every_topic)?;

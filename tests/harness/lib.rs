@@ -1,4 +1,5 @@
-//! What tests of whole brokers share: processes, ports, records, histories and their checker.
+//! Shared harness for end-to-end tests: processes, ports, records, histories and the history
+//! checker.
 
 pub mod batch;
 pub mod broker;

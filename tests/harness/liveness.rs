@@ -1,12 +1,12 @@
-//! How long partitions stood still, as the clients' histories tell.
+//! Measures how long partitions were unavailable, from the clients' histories.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::history::{Entry, Outcome};
 
-/// The longest time between two acknowledgements in each partition, the shortest first. A partition with one
-/// acknowledgement or none was never seen to go on: [`Duration::MAX`].
+/// Returns the longest interval between two acknowledgements for each partition, sorted ascending.
+/// A partition with fewer than two acknowledgements yields [`Duration::MAX`].
 pub fn longest_gaps(history: &[Entry]) -> Vec<Duration> {
     let mut times: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for entry in history {
@@ -41,7 +41,7 @@ mod tests {
             (1..=20).map(|at| send("t/0", at * second, Outcome::Ok)).collect();
         assert_eq!(longest_gaps(&history), [Duration::from_secs(1)]);
 
-        // What is not acknowledged is no progress; neither is one acknowledgement.
+        // Unacknowledged sends do not count as progress, and neither does a single acknowledgement.
         history.push(send("t/1", 3 * second, Outcome::Ok));
         history.push(send("t/1", 8 * second, Outcome::Info));
         history.push(send("t/1", 9 * second, Outcome::Fail));

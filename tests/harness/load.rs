@@ -1,4 +1,5 @@
-//! The programs that write and read while brokers fail under them, and the history they leave.
+//! Runs the client programs that produce and consume while brokers fail, and collects their
+//! history.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
@@ -13,23 +14,24 @@ use serde::Serialize;
 use crate::history::{self, Entry};
 use crate::place;
 
-/// How long the writers may take to get what is in flight acknowledged, and the drain to read all.
+/// Maximum time for producers to flush their in-flight records, and for the drain to read
+/// everything.
 const END_WITHIN: Duration = Duration::from_secs(180);
 
-/// What to write and to read.
+/// Describes a workload: its topics, producers and consumers.
 #[derive(Debug, Clone, Serialize)]
 pub struct Spec {
     pub bootstrap: String,
     history: PathBuf,
     pub topics: Vec<Topic>,
     pub writers: Vec<Writer>,
-    /// Consumers that read everything from the start while it is written.
+    /// Number of consumers that read all partitions from the start during the run.
     pub readers: usize,
-    /// How long clients wait for an answer; 0 is what they come with, 20 to 60 s.
+    /// The clients' request timeout in milliseconds; 0 keeps their defaults (20 to 60 s).
     pub request_timeout_ms: u32,
 }
 
-/// A topic of a load; it is created when it is not there.
+/// A topic of the workload, created if it does not exist.
 #[derive(Debug, Clone, Serialize)]
 pub struct Topic {
     pub name: String,
@@ -37,17 +39,17 @@ pub struct Topic {
     pub replicas: u32,
     /// `min.insync.replicas`.
     pub in_sync_min: u32,
-    /// `segment.bytes`; 0 is what the brokers have.
+    /// `segment.bytes`; 0 keeps the broker default.
     pub segment_bytes: u32,
 }
 
-/// One writer of a load.
+/// One producer of the workload.
 #[derive(Debug, Clone, Serialize)]
 pub struct Writer {
     pub name: String,
     /// `franz-go` or `confluent-kafka`.
     pub client: &'static str,
-    /// The upper bits of its values.
+    /// Forms the upper bits of this producer's values.
     pub id: u64,
     pub idempotent: bool,
     /// `all` or `1`.
@@ -55,13 +57,14 @@ pub struct Writer {
     pub topics: Vec<String>,
     /// Records per second.
     pub rate: u32,
-    /// Largest payload, bytes.
+    /// Maximum payload size in bytes.
     pub size: u32,
     pub codec: &'static str,
 }
 
 impl Spec {
-    /// Writers of every kind over a few shared partitions, and one over many.
+    /// A workload with every kind of producer, on a few shared partitions and on a topic with many
+    /// partitions.
     pub fn mixed(bootstrap: String, dir: &Path) -> Self {
         let topics = [("shared", 4), ("single", 1), ("many", 24)];
         let topics = topics.map(|(name, partitions)| Topic {
@@ -98,14 +101,15 @@ impl Spec {
         Self { bootstrap, history, topics, writers, readers: 1, request_timeout_ms: 0 }
     }
 
-    /// Nobody writes, nobody reads along: only the drain, whose history lies in `dir`.
+    /// Returns a workload without producers or live consumers. Only the drain runs, and writes its
+    /// history to `dir`.
     #[must_use]
     pub fn only_read(&self, dir: &Path) -> Self {
         let history = dir.join("history.jsonl");
         Self { history, writers: Vec::new(), readers: 0, ..self.clone() }
     }
 
-    /// With payloads up to `size` bytes in segments of `segment_bytes`.
+    /// Sets the maximum payload size and the segment size, both in bytes.
     #[must_use]
     pub fn sized(mut self, size: u32, segment_bytes: u32) -> Self {
         self.writers.iter_mut().for_each(|writer| writer.size = size);
@@ -113,7 +117,7 @@ impl Spec {
         self
     }
 
-    /// With so many replicas, of which so many must be in sync.
+    /// Sets the replication factor and `min.insync.replicas` of all topics.
     #[must_use]
     pub fn replicated(mut self, replicas: u32, in_sync_min: u32) -> Self {
         for topic in &mut self.topics {
@@ -122,7 +126,7 @@ impl Spec {
         self
     }
 
-    /// Only what waits for the whole in-sync set: what a power cut must not touch.
+    /// Keeps only the producers with `acks=all`, whose records must survive a power cut.
     #[must_use]
     pub fn acks_all(mut self) -> Self {
         self.writers.retain(|writer| writer.acks == "all");
@@ -130,7 +134,7 @@ impl Spec {
     }
 }
 
-/// What a program of the load says.
+/// An event reported by one of the load programs.
 enum Word {
     Acknowledged(usize, u64),
     Everywhere(usize),
@@ -145,7 +149,7 @@ struct Program {
     input: ChildStdin,
 }
 
-/// A running load; dropped, its programs are killed.
+/// A running workload. Dropping it kills the client programs.
 pub struct Load {
     spec: Spec,
     programs: Vec<Program>,
@@ -155,10 +159,10 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts the programs. The broker must serve: the topics are created now.
+    /// Starts the client programs and creates the topics. The broker must be ready.
     ///
     /// # Errors
-    /// When a program cannot be started.
+    /// Fails if a program cannot be started or the topics are not created.
     pub fn start(spec: Spec, dir: &Path) -> io::Result<Self> {
         let file = dir.join("load.json");
         fs::write(&file, serde_json::to_vec(&spec)?)?;
@@ -167,7 +171,7 @@ impl Load {
         let mut go = Command::new(place::tools().join("go/clients"));
         go.arg("load").arg(&file);
         let mut programs = vec![launch(go, 0, &dir.join("load-go.log"), sender.clone())?];
-        // No other program may meet a topic that is not there: its client would have it made.
+        // Wait for the topics before starting other programs, whose clients would auto-create them.
         match words.recv_timeout(END_WITHIN).map_err(io::Error::other)? {
             Word::Created => {}
             _ => {
@@ -185,7 +189,7 @@ impl Load {
         Ok(Self { spec, programs, words, acknowledged, others })
     }
 
-    /// Sends acknowledged until now, as far as the programs have told.
+    /// Returns the number of acknowledged sends that the programs have reported so far.
     pub fn acknowledged(&mut self) -> io::Result<u64> {
         while let Ok(word) = self.words.try_recv() {
             self.hear(&word)?;
@@ -193,10 +197,10 @@ impl Load {
         Ok(self.acknowledged.iter().sum())
     }
 
-    /// Waits until `more` sends were acknowledged from now on.
+    /// Waits until `more` additional sends are acknowledged.
     ///
     /// # Errors
-    /// When that takes longer than `limit`, or a program ended.
+    /// Fails after `limit`, or if a program exits.
     pub fn await_progress(&mut self, more: u64, limit: Duration) -> io::Result<()> {
         let wanted = self.acknowledged()? + more;
         let deadline = Instant::now() + limit;
@@ -211,10 +215,10 @@ impl Load {
         Ok(())
     }
 
-    /// Waits until every partition has acknowledged a record that was sent after this call, in each program.
+    /// Waits until each program has had a new record acknowledged on every partition.
     ///
     /// # Errors
-    /// When that takes longer than `limit`, or a program ended.
+    /// Fails after `limit`, or if a program exits.
     pub fn await_everywhere(&mut self, limit: Duration) -> io::Result<()> {
         let deadline = Instant::now() + limit;
         let mut waiting = vec![true; self.programs.len()];
@@ -224,7 +228,7 @@ impl Load {
         while waiting.contains(&true) {
             let left = deadline.saturating_duration_since(Instant::now());
             let word = self.words.recv_timeout(left).map_err(|_late| {
-                io::Error::other(format!("some partition takes no record for {limit:?}"))
+                io::Error::other(format!("some partition accepted no record for {limit:?}"))
             })?;
             if let Word::Everywhere(program) = word {
                 waiting[program] = false;
@@ -247,10 +251,10 @@ impl Load {
         Ok(false)
     }
 
-    /// Ends the writers, empties every partition with a fresh client, and returns the history.
+    /// Stops the producers, drains every partition with a fresh consumer, and returns the history.
     ///
     /// # Errors
-    /// When a program fails or takes too long.
+    /// Fails if a program fails or times out.
     pub fn finish(mut self) -> io::Result<Vec<Entry>> {
         for program in &mut self.programs {
             program.input.write_all(b"stop\n")?;
@@ -278,7 +282,7 @@ impl Load {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let word = self.words.recv_timeout(left).map_err(io::Error::other)?;
-            // A program that said what it had to may end.
+            // The Python program exits normally once it has reported that it stopped.
             if matches!(word, Word::Ended(1)) {
                 continue;
             }
@@ -307,7 +311,7 @@ fn launch(
 ) -> io::Result<Program> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log)?);
     let mut child = command.spawn()?;
-    let missing = || io::Error::other("a pipe that was asked for is missing");
+    let missing = || io::Error::other("the child process has no pipe");
     let input = child.stdin.take().ok_or_else(missing)?;
     let output = child.stdout.take().ok_or_else(missing)?;
     thread::spawn(move || {
@@ -328,7 +332,7 @@ fn launch(
                 return;
             }
         }
-        // Nobody listens any more when the load was dropped.
+        // The receiver is gone if the load was dropped.
         let _heard = words.send(Word::Ended(number));
     });
     Ok(Program { child, input })

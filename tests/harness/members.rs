@@ -1,4 +1,4 @@
-//! The members of one group as processes, and all that they say.
+//! Runs the members of a group as child processes and collects their output.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -9,42 +9,42 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often it is looked whether something else than a word has come about.
+/// Interval for re-checking a condition while members produce no output.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A line that begins so tells of trouble that its member goes on after.
+/// Prefix of an output line that reports a non-fatal error.
 const TROUBLE: &str = "E ";
 
 struct Member {
     child: Child,
-    /// It leaves the group when this is closed.
+    /// The member leaves the group when its stdin is closed.
     input: Option<ChildStdin>,
 }
 
-/// Members of one group. `W` is what a line of theirs means.
+/// The member processes of one group. `W` is a parsed line of their output.
 pub struct Members<W> {
     members: Vec<Member>,
-    /// What was heard, in this order, and of whom.
+    /// All events in arrival order, each with the index of the member that reported it.
     pub words: Vec<(usize, W)>,
     troubles: Vec<String>,
     read: fn(&str) -> Option<W>,
-    /// Whatever they are to do, they do it within this time or not at all.
+    /// Timeout for each wait.
     patience: Duration,
     sender: Sender<(usize, String)>,
     heard: Receiver<(usize, String)>,
 }
 
 impl<W> Members<W> {
-    /// None yet.
+    /// Creates an empty group. `read` parses a line of a member's output.
     pub fn new(patience: Duration, read: fn(&str) -> Option<W>) -> Self {
         let (sender, heard) = channel();
         let (members, words, troubles) = (Vec::new(), Vec::new(), Vec::new());
         Self { members, words, troubles, read, patience, sender, heard }
     }
 
-    /// One more member, whose errors go to a file.
+    /// Starts another member, with its stderr redirected to `log`.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// Fails if the process cannot be spawned.
     pub fn join(&mut self, mut command: Command, log: &Path) -> io::Result<()> {
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(File::create(log)?).spawn()?;
@@ -62,21 +62,21 @@ impl<W> Members<W> {
         Ok(())
     }
 
-    /// How many there have ever been.
+    /// Returns the number of members ever started.
     pub fn count(&self) -> usize {
         self.members.len()
     }
 
-    /// Those who were neither killed nor asked to go.
+    /// Returns the indices of members that have been neither killed nor stopped.
     pub fn living(&self) -> Vec<usize> {
         let members = self.members.iter().enumerate();
         members.filter(|(_, member)| member.input.is_some()).map(|(number, _)| number).collect()
     }
 
-    /// A member is no more, without a word.
+    /// Kills a member, so that it does not leave the group cleanly.
     ///
     /// # Errors
-    /// It cannot be signalled.
+    /// Fails if the process cannot be signalled.
     pub fn kill(&mut self, number: usize) -> io::Result<()> {
         self.members[number].child.kill()?;
         self.members[number].child.wait()?;
@@ -84,10 +84,10 @@ impl<W> Members<W> {
         Ok(())
     }
 
-    /// These members go by themselves.
+    /// Has these members leave the group cleanly, and waits for them to exit.
     ///
     /// # Errors
-    /// They do not.
+    /// Fails on timeout.
     pub fn leave(&mut self, numbers: &[usize]) -> Result<(), String> {
         for number in numbers {
             self.members[*number].input = None;
@@ -99,10 +99,10 @@ impl<W> Members<W> {
         })
     }
 
-    /// Each of these members says a word of a kind, from now on.
+    /// Waits until each of these members reports a new event that matches `which`.
     ///
     /// # Errors
-    /// Not all of them do.
+    /// Fails on timeout.
     pub fn all_say(&mut self, numbers: &[usize], which: fn(&W) -> bool) -> Result<(), String> {
         let mut missing: BTreeSet<usize> = numbers.iter().copied().collect();
         let mut heard = self.words.len();
@@ -116,7 +116,7 @@ impl<W> Members<W> {
         })
     }
 
-    /// Hears what they say, waiting for a while if that is nothing.
+    /// Collects pending output, waiting up to `timeout` if there is none.
     pub fn listen(&mut self, patience: Duration) {
         let first = self.heard.recv_timeout(patience).ok();
         for (member, line) in first.into_iter().chain(self.heard.try_iter()) {
@@ -127,10 +127,10 @@ impl<W> Members<W> {
         }
     }
 
-    /// Listens until `done`.
+    /// Collects output until `done` returns true.
     ///
     /// # Errors
-    /// That is not in time; `what` says what was waited for.
+    /// Fails on timeout. The error names the condition `what`.
     pub fn wait(
         &mut self,
         what: &str,
@@ -140,7 +140,7 @@ impl<W> Members<W> {
         while !done(self) {
             if Instant::now() >= deadline {
                 let last = &self.troubles[self.troubles.len().saturating_sub(3)..];
-                return Err(format!("not in time: {what}; last troubles: {last:?}"));
+                return Err(format!("timed out waiting until {what}; last errors: {last:?}"));
             }
             self.listen(LOOK_EVERY);
         }
@@ -151,7 +151,7 @@ impl<W> Members<W> {
 impl<W> Drop for Members<W> {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // One that has left needs no killing.
+            // Killing fails harmlessly if the member has already exited.
             let _gone = member.child.kill();
             let _waited = member.child.wait();
         }

@@ -1,7 +1,7 @@
-//! A network block device server for one device: what `nbdfuse` needs and no more.
+//! A minimal network block device (NBD) server for one device, sufficient for `nbdfuse`.
 //!
-//! Fixed newstyle negotiation and simple replies, as the NBD protocol document describes them. Numbers
-//! are big-endian.
+//! It implements fixed newstyle negotiation and simple replies, as specified in the NBD protocol
+//! document. Integers are big-endian.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -18,7 +18,7 @@ const REPLY: u32 = 0x6744_6698;
 
 /// Fixed newstyle, and no padding after an export name.
 const HANDSHAKE_FLAGS: u16 = 0b11;
-/// Flags are given, flush and forced unit access are understood, several connections see one cache.
+/// Transmission flags: `HAS_FLAGS`, `SEND_FLUSH`, `SEND_FUA` and `CAN_MULTI_CONN`.
 const DEVICE_FLAGS: u16 = 0b1_0000_1101;
 const FORCED: u16 = 1;
 
@@ -38,20 +38,20 @@ const FLUSH: u16 = 3;
 const IO_ERROR: u32 = 5;
 const INVALID: u32 = 22;
 
-/// No sane client asks for more at once.
+/// Maximum request length in bytes, well above what real clients use.
 const LENGTH_MAX: u32 = 64 << 20;
 
-/// Serves the medium on a socket until the process ends.
+/// Serves the medium on a Unix socket until the process exits.
 ///
 /// # Errors
-/// When the socket cannot be bound.
+/// Fails if the socket cannot be bound.
 pub fn serve(socket: &Path, medium: &Arc<Mutex<Medium>>) -> io::Result<()> {
     let listener = UnixListener::bind(socket)?;
     let medium = Arc::clone(medium);
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let medium = Arc::clone(&medium);
-            // A client that goes away ends its connection, not the device.
+            // An error or disconnect ends only this connection; the device keeps serving.
             thread::spawn(move || drop(talk(stream, &medium)));
         }
     });
@@ -96,10 +96,10 @@ fn talk(mut stream: UnixStream, medium: &Mutex<Medium>) -> io::Result<()> {
 }
 
 fn locked(medium: &Mutex<Medium>) -> io::Result<std::sync::MutexGuard<'_, Medium>> {
-    medium.lock().map_err(|_poisoned| io::Error::other("the medium is broken"))
+    medium.lock().map_err(|_poisoned| io::Error::other("the medium's lock is poisoned"))
 }
 
-/// Agrees on the one device there is. False when the client gave up.
+/// Negotiates the only export. Returns false if the client aborts.
 fn negotiate(stream: &mut UnixStream, size: u64) -> io::Result<bool> {
     stream.write_all(GREETING)?;
     stream.write_all(&HANDSHAKE_FLAGS.to_be_bytes())?;
@@ -157,7 +157,7 @@ fn answer(stream: &mut UnixStream, error: u32, handle: u64) -> io::Result<()> {
     stream.write_all(&out)
 }
 
-/// One request's fixed part.
+/// The fixed-size header of a request.
 struct Head {
     flags: u16,
     kind: u16,

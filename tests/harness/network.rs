@@ -1,7 +1,9 @@
-//! Hosts of a cluster on one machine: network namespaces, each with an address of its own, on one bridge.
+//! Simulates several hosts on one machine: network namespaces with their own addresses on one
+//! bridge.
 //!
-//! What one host sends to another can be swallowed without a word to either. The sender is made to believe that the other's
-//! address belongs to a card that nobody has; nothing else of the kernel is needed, no filter and no queueing discipline.
+//! Traffic from one host to another can be dropped silently. This is done with a static ARP entry
+//! that maps the destination to an unused MAC address, so it needs no packet filter or queueing
+//! discipline in the kernel.
 
 use std::fs;
 use std::io;
@@ -11,22 +13,23 @@ use std::process;
 
 use crate::device::run;
 
-/// RFC 2544 keeps 198.18.0.0/15 for measurements: nobody else has such addresses.
+/// RFC 2544 reserves 198.18.0.0/15 for benchmarking, so these addresses do not conflict with real
+/// ones.
 const NET: [u8; 2] = [198, 18];
-/// The card that nobody has.
+/// A MAC address that no interface uses.
 const NOBODY: &str = "02:00:00:00:00:fe";
-/// What the bridges of tests are called, followed by the third byte of their addresses.
+/// Name prefix of test bridges; the third octet of the subnet follows it.
 const BRIDGE: &str = "corelog-";
 
-/// Where processes run: this machine as it is, or a host of a [`Network`].
+/// Where a process runs: the local machine, or a host of a [`Network`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     pub address: Ipv4Addr,
-    /// Its network namespace; this machine's own needs no name.
+    /// The host's network namespace; `None` for the machine's default namespace.
     namespace: Option<String>,
 }
 
-/// A bridge and the hosts on it. They are gone when it is dropped; the processes on them must have ended.
+/// A bridge and its hosts, removed on drop. Processes on the hosts must have exited by then.
 #[derive(Debug)]
 pub struct Network {
     third: u8,
@@ -34,26 +37,26 @@ pub struct Network {
 }
 
 impl Host {
-    /// This machine, by its loopback address.
+    /// Returns the local machine, addressed by loopback.
     pub const fn local() -> Self {
         Self { address: Ipv4Addr::LOCALHOST, namespace: None }
     }
 
-    /// One of its ports.
+    /// Returns the socket address of `port` on this host.
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::from((self.address, port))
     }
 
-    /// What has to stand before a command for it to run there; it becomes that command.
+    /// Returns the command prefix that runs a command on this host. The prefix `exec`s the command.
     pub fn enter(&self) -> Vec<String> {
         let words = |name| vec!["nsenter".into(), format!("--net=/run/netns/{name}")];
         self.namespace.as_ref().map_or_else(Vec::new, words)
     }
 
-    /// Swallows what this host sends to `other`. What `other` sends still arrives.
+    /// Drops all packets from this host to `other`. The reverse direction is unaffected.
     ///
     /// # Errors
-    /// It is no host of a network.
+    /// Fails if this host is not part of a [`Network`].
     pub fn silence(&self, other: &Self) -> io::Result<()> {
         let entry = format!("{} lladdr {NOBODY} nud permanent dev eth0", other.address);
         self.ip(&format!("neigh replace {entry}"))
@@ -62,7 +65,7 @@ impl Host {
     /// Undoes [`Host::silence`].
     ///
     /// # Errors
-    /// It was not silenced.
+    /// Fails if traffic to `other` was not being dropped.
     pub fn unsilence(&self, other: &Self) -> io::Result<()> {
         self.ip(&format!("neigh del {} dev eth0", other.address))
     }
@@ -75,10 +78,10 @@ impl Host {
 }
 
 impl Network {
-    /// A bridge of which this process is the owner. What an owner left behind who is no more is removed first.
+    /// Creates a bridge owned by this process, after removing bridges whose owners have exited.
     ///
     /// # Errors
-    /// This user or kernel makes no network namespaces.
+    /// Fails if the user or kernel cannot create network namespaces.
     pub fn new() -> io::Result<Self> {
         for bridge in bridges()? {
             let owner = fs::read_to_string(format!("/sys/class/net/{BRIDGE}{bridge}/ifalias"))?;
@@ -97,13 +100,13 @@ impl Network {
         Ok(network)
     }
 
-    /// One more host. It reaches all others and this machine.
+    /// Adds a host that can reach all other hosts and the local machine.
     ///
     /// # Errors
-    /// As [`Network::new`].
+    /// See [`Network::new`].
     pub fn join(&mut self) -> io::Result<Host> {
         let (third, [first, second]) = (self.third, NET);
-        // The first two addresses are the network's and this machine's.
+        // Addresses .0 and .1 belong to the network and the local machine.
         let last = u8::try_from(self.hosts.len() + 2).map_err(io::Error::other)?;
         let (name, link) = (format!("{BRIDGE}{third}-{last}"), format!("cl-{third}-{last}"));
         ip(&format!("netns add {name}"))?;
@@ -121,12 +124,12 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // The next network removes what is left.
+        // On failure, the next `Network::new` cleans up.
         let _removed = remove(self.third);
     }
 }
 
-/// The third bytes of the networks that there are.
+/// Returns the third octet of each existing test network.
 fn bridges() -> io::Result<Vec<u8>> {
     let names = links()?;
     let thirds = names.iter().filter_map(|name| name.strip_prefix(BRIDGE)?.parse().ok());
@@ -140,13 +143,13 @@ fn links() -> io::Result<Vec<String>> {
 }
 
 fn remove(third: u8) -> io::Result<()> {
-    // A namespace takes its links along, but not at once.
+    // Deleting a namespace removes its links only asynchronously, so delete them first.
     let start = format!("cl-{third}-");
     for name in links()?.iter().filter(|name| name.starts_with(&start)) {
         ip(&format!("link del {name}"))?;
     }
     let start = format!("{BRIDGE}{third}-");
-    // There is no such directory as long as nobody has made a namespace.
+    // The directory does not exist until the first namespace is created.
     for entry in fs::read_dir("/run/netns").into_iter().flatten() {
         let name = entry?.file_name();
         if let Some(name) = name.to_str().filter(|name| name.starts_with(&start)) {

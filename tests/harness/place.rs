@@ -1,4 +1,4 @@
-//! Where things are: the repository, the tools that `ci/tools` installed, free ports, scratch space.
+//! Locates the repository, the tools installed by `ci/tools`, free ports and scratch directories.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -10,8 +10,8 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::seeded::Seeded;
 
-/// Below the range that the kernel hands to outgoing connections: a client that keeps trying a dead
-/// port inside that range can end up connected to itself.
+/// Below the kernel's ephemeral port range. A client that keeps retrying a closed port inside that
+/// range can connect to itself.
 const PORTS: std::ops::Range<u16> = 12_000..30_000;
 
 /// The root of the repository.
@@ -24,29 +24,31 @@ pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// What `ci/tools` installed.
+/// The directory into which `ci/tools` installs.
 pub fn tools() -> PathBuf {
     target().join("tools")
 }
 
-/// Where the tests' own clients are kept in source.
+/// The source directory of the test clients.
 pub fn clients() -> PathBuf {
     root().join("tests/clients")
 }
 
-/// The file of a program on the search path.
+/// Finds a program in `PATH`.
 pub fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|place| place.join(name)).find(|file| file.is_file())
 }
 
-/// A port on loopback that nobody listens on now, that no outgoing connection is given, and that nobody else gets from here as
-/// long as this process runs: many tests, in several processes, look for ports at the same time and listen later.
+/// Returns a free loopback port outside the ephemeral range. The port is reserved against other
+/// callers until this process exits, because tests in several processes pick ports concurrently and
+/// bind them later.
 ///
 /// # Errors
-/// When no port of the range is free.
+/// Fails if no port in the range is free.
 pub fn free_port(seeded: &mut Seeded) -> io::Result<u16> {
-    /// A name in the kernel that only one process can hold, and loses when it ends, for each port that was given.
+    /// One abstract Unix socket per reserved port. Only one process can bind each name, and the
+    /// kernel releases it on exit.
     static CLAIMS: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
     let span = u64::from(PORTS.end - PORTS.start);
     for _ in 0..1_000 {
@@ -61,10 +63,11 @@ pub fn free_port(seeded: &mut Seeded) -> io::Result<u16> {
     Err(io::Error::other("no free port between 12000 and 30000"))
 }
 
-/// The broker's program: `CORELOG_BIN`, or what cargo builds here in the profile of this program.
+/// Returns the broker binary: `CORELOG_BIN` if set, otherwise a cargo build with this program's
+/// profile.
 ///
 /// # Errors
-/// When cargo cannot build it.
+/// Fails if the build fails.
 pub fn corelog() -> io::Result<PathBuf> {
     if let Some(file) = std::env::var_os("CORELOG_BIN") {
         return Ok(PathBuf::from(file));
@@ -79,7 +82,7 @@ pub fn corelog() -> io::Result<PathBuf> {
     built(&mut build).map(|()| file)
 }
 
-/// Runs cargo; what it says is told only when it fails.
+/// Runs cargo. Its output is reported only if it fails.
 fn built(build: &mut Command) -> io::Result<()> {
     let output = build.output()?;
     if output.status.success() {
@@ -89,10 +92,11 @@ fn built(build: &mut Command) -> io::Result<()> {
     Err(io::Error::other(format!("cargo cannot build the broker:\n{text}")))
 }
 
-/// A fresh directory under `target/scratch`: on a real disk, whatever `/tmp` is.
+/// Creates an empty directory under `target/scratch`, which is on a real disk even if `/tmp` is
+/// not.
 ///
 /// # Errors
-/// When it cannot be made.
+/// Fails if the directory cannot be created.
 pub fn scratch(name: &str) -> io::Result<PathBuf> {
     let directory = target().join("scratch").join(format!("{name}-{}", std::process::id()));
     if directory.exists() {
@@ -102,15 +106,16 @@ pub fn scratch(name: &str) -> io::Result<PathBuf> {
     Ok(directory)
 }
 
-/// The broker with seeded bugs compiled in: `CORELOG_MUTANT`, or what cargo builds; `CORELOG_MUTATION` chooses one.
+/// Returns the broker binary with seeded bugs compiled in: `CORELOG_MUTANT` if set, otherwise a
+/// cargo build. `CORELOG_MUTATION` selects the bug at run time.
 ///
 /// # Errors
-/// When cargo cannot build it.
+/// Fails if the build fails.
 pub fn corelog_with_mutations() -> io::Result<PathBuf> {
     if let Some(file) = std::env::var_os("CORELOG_MUTANT") {
         return Ok(PathBuf::from(file));
     }
-    // A directory of its own: the broker without them must not be replaced.
+    // Use a separate target directory so that the regular binary is not overwritten.
     let place = target().join("mutation");
     let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     build.current_dir(root()).args(["build", "--quiet", "--package", "cli", "--bin", "corelog"]);

@@ -1,39 +1,40 @@
-//! What a cluster says of its partitions, judged: a leader epoch has one leader, who is in sync, and only replicas are.
+//! Checks partition metadata invariants: each leader epoch has one leader, the leader is in the
+//! ISR, and the ISR is a subset of the replicas.
 
 use std::collections::BTreeMap;
 
-/// A partition, as somebody was told about it.
+/// A partition's state as reported in one metadata response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// Which partition.
+    /// The partition's name.
     pub partition: String,
-    /// Who leads it; nobody at the moment if `None`.
+    /// The leader's broker id, or `None` if there is currently no leader.
     pub leader: Option<i32>,
-    /// In which epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// Who has a copy.
+    /// The broker ids of the replicas.
     pub replicas: Vec<i32>,
-    /// Who of them is in sync.
+    /// The broker ids of the in-sync replicas.
     pub in_sync: Vec<i32>,
 }
 
-/// What can never be.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Offence {
-    /// Two brokers lead in one epoch.
+    /// Two brokers were reported as leader in the same epoch.
     TwoLeaders { partition: String, leader_epoch: i32, leaders: [i32; 2] },
-    /// The leader itself is not in sync.
+    /// The leader is not in the ISR.
     LeaderBehind(Told),
-    /// Somebody without a copy is in sync.
+    /// The ISR contains a broker that is not a replica.
     StrangerInSync(Told),
-    /// A replica or an in-sync broker is named twice.
+    /// The replica list or the ISR contains a broker twice.
     NamedTwice(Told),
-    /// A partition without any replica. Nobody may be in sync for a while: when the last one has lost its disk, until one
-    /// that has everything comes back (KIP-966).
+    /// The partition has no replicas. An empty ISR is legal: it occurs when the last in-sync
+    /// replica loses its disk, until a replica with all committed data returns (KIP-966).
     Nobody(Told),
 }
 
-/// Judges everything that was told, by whomever, in any order.
+/// Checks observations from any brokers, in any order.
 pub fn judge(told: &[Told]) -> Vec<Offence> {
     let mut leaders: BTreeMap<(&str, i32), i32> = BTreeMap::new();
     let mut found = Vec::new();

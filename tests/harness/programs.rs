@@ -1,23 +1,23 @@
-//! Other people's clients as programs of their own: how each is run, and why it cannot be on this machine.
+//! Third-party client programs: how to run each, and whether it is available on this machine.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::place;
 
-/// A program of `tests/clients`.
+/// A client program from `tests/clients`.
 #[derive(Debug, Clone)]
 pub struct Program {
     pub name: &'static str,
     file: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(&'static str, PathBuf)>,
-    /// What it lacks here.
+    /// The reason why the program cannot run on this machine, if any.
     pub missing: Option<&'static str>,
 }
 
 impl Program {
-    /// A script that knows several Python clients and is told one.
+    /// A Python script that supports several client libraries; `name` selects one.
     pub fn python(name: &'static str, script: &str) -> Self {
         let file = place::tools().join("venv/bin/python");
         let script = place::clients().join("python").join(script);
@@ -40,12 +40,13 @@ impl Program {
         program
     }
 
-    /// A class with the newest Java client, and what it is told first.
+    /// A Java class that runs with the newest Java client. `first` holds its leading arguments.
     pub fn java(name: &'static str, class: &str, first: &[&str]) -> Self {
         Self::java_with("newest/*", name, class, first)
     }
 
-    /// A class with the last Java client that has one epoch for all transactions.
+    /// A Java class that runs with the last Java client that does not bump the producer epoch on
+    /// every transaction.
     pub fn older_java(name: &'static str, class: &str) -> Self {
         Self::java_with("older/*", name, class, &[])
     }
@@ -67,7 +68,7 @@ impl Program {
         }
     }
 
-    /// The program of the Go clients in one of its roles.
+    /// The Go client program, running the subcommand `role`.
     pub fn go(name: &'static str, role: &str) -> Self {
         let file = place::tools().join("go/clients");
         Self {
@@ -92,12 +93,12 @@ impl Program {
         }
     }
 
-    /// The same under another name.
+    /// Returns a copy with a different name.
     pub fn named(&self, name: &'static str) -> Self {
         Self { name, ..self.clone() }
     }
 
-    /// The command that runs it.
+    /// Builds the command that runs the program with these extra arguments.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.file);
         command.args(&self.arguments).args(arguments);

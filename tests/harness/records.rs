@@ -1,4 +1,4 @@
-//! The records that every client sends and expects, written once to a file that all of them read.
+//! The records that all test clients send and expect, generated once into a shared file.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -8,12 +8,13 @@ use serde::Serialize;
 
 use crate::seeded::Seeded;
 
-/// Every key comes back about so often.
+/// Number of distinct keys.
 const KEYS: u64 = 997;
 
 const WORDS: [&str; 8] = ["amber", "brook", "cedar", "delta", "Ähre", "fjord", "grüße", "漢字"];
 
-/// One record, and the partition it goes to: by assignment in turn, or by Kafka's hash of its key.
+/// One record and its target partition, both under round-robin assignment and under Kafka's key
+/// hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Row {
     #[serde(rename = "k")]
@@ -29,7 +30,8 @@ pub struct Row {
     pub murmur2: u32,
 }
 
-/// `count` records over `partitions`; times rise from `first_time`, one millisecond each.
+/// Generates `count` records over `partitions`. Timestamps start at `first_time` and increase by 1
+/// ms.
 pub fn generate(count: usize, partitions: u32, first_time: i64, seeded: &mut Seeded) -> Vec<Row> {
     let mut rows = Vec::with_capacity(count);
     for (index, time) in (0..count).zip(first_time..) {
@@ -40,7 +42,7 @@ pub fn generate(count: usize, partitions: u32, first_time: i64, seeded: &mut See
             let word = usize::try_from(seeded.below(8)).unwrap_or(0);
             value.push_str(WORDS[word]);
         }
-        // Some of it must not compress.
+        // Add some incompressible data.
         for _ in 0..seeded.below(3) {
             value.push_str(&format!(" {:016x}", seeded.bits()));
         }
@@ -51,10 +53,10 @@ pub fn generate(count: usize, partitions: u32, first_time: i64, seeded: &mut See
     rows
 }
 
-/// Writes records, one line of JSON each.
+/// Writes the records as JSON lines.
 ///
 /// # Errors
-/// When the file cannot be written.
+/// Fails if the file cannot be written.
 pub fn write(path: &Path, rows: &[Row]) -> io::Result<()> {
     let mut out = BufWriter::new(File::create(path)?);
     for row in rows {
@@ -69,8 +71,8 @@ pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7FFF_FFFF) % partitions
 }
 
-/// `MurmurHash2` with the seed that Kafka uses. Written for the tests alone, so that the client's is
-/// judged by something else than itself.
+/// `MurmurHash2` with Kafka's seed. Implemented separately here so that the client's hash is
+/// checked against an independent one.
 fn murmur2(data: &[u8]) -> u32 {
     const MIX: u32 = 0x5BD1_E995;
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);

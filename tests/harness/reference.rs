@@ -1,4 +1,5 @@
-//! Apache Kafka as the broker under test: it proves the harness before the harness judges ours.
+//! Runs Apache Kafka as the broker under test, to validate the harness before it is used on
+//! Corelog.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -18,11 +19,11 @@ const CLUSTER_ID: &str = "Y29yZWxvZy1yZWZlcmVuYw";
 /// An `ApiVersions` request, version 0, with no client id.
 const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xFF, 0xFF];
 
-/// A JVM for tests that start one often and never measure it.
+/// JVM options for tests that start Kafka often and do not measure its performance.
 pub const SMALL_JVM: [&str; 4] =
     ["-Xmx768m", "-Xms256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
-/// The JVM as Kafka's own start script runs it.
+/// The JVM options that Kafka's start script uses.
 pub const STOCK_JVM: [&str; 8] = [
     "-server",
     "-Xms1g",
@@ -39,10 +40,11 @@ pub fn class_path() -> PathBuf {
     place::tools().join("java/kafka/*")
 }
 
-/// The command that runs Kafka over the plan's directory, which is formatted when it is new.
+/// Builds the command that runs Kafka on the plan's directory, formatting the directory if it is
+/// new.
 ///
 /// # Errors
-/// When the settings cannot be written or the directory cannot be formatted.
+/// Fails if the properties file cannot be written or the directory cannot be formatted.
 pub fn command(plan: &Plan) -> io::Result<Command> {
     fs::create_dir_all(&plan.dir)?;
     let settings = plan.dir.with_extension("properties");
@@ -91,10 +93,10 @@ fn settings_of(plan: &Plan) -> String {
     )
 }
 
-/// Waits until Kafka answers a request on its port. It prints nothing that could be awaited.
+/// Polls until Kafka responds to a request, since it prints no readiness line.
 ///
 /// # Errors
-/// When it does not answer within `limit`.
+/// Fails if Kafka does not respond within `limit`.
 pub fn await_serving(plan: &Plan, limit: Duration) -> io::Result<()> {
     let deadline = Instant::now() + limit;
     while Instant::now() < deadline {
@@ -103,7 +105,7 @@ pub fn await_serving(plan: &Plan, limit: Duration) -> io::Result<()> {
         }
         thread::sleep(Duration::from_millis(50));
     }
-    Err(io::Error::other("the reference broker does not answer"))
+    Err(io::Error::other("the reference broker does not respond"))
 }
 
 fn answers(port: u16) -> io::Result<bool> {

@@ -1,28 +1,28 @@
-//! Copies of a partition compared: whoever has one must have the same bytes at the same offsets.
+//! Compares the replicas of a partition: all must have the same bytes at the same offsets.
 
 use std::fmt;
 
-/// A partition's log as one broker has it.
+/// A partition's log as stored on one broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replica {
-    /// Who has it.
+    /// The broker id.
     pub broker: i32,
     /// The log start offset.
     pub start: i64,
     /// The log end offset.
     pub end: i64,
-    /// All its record batches, one behind the other.
+    /// All record batches, concatenated.
     pub bytes: Vec<u8>,
 }
 
-/// What is wrong with a replica, compared with the first one.
+/// How a replica differs from the first replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Difference {
-    /// The broker is to have one and does not.
+    /// The broker is assigned a replica but has none.
     Missing { broker: i32 },
-    /// It begins or ends at another offset.
+    /// The log start offset or log end offset differs.
     Offsets { broker: i32, own: (i64, i64), first: (i64, i64) },
-    /// The first byte that differs, or where the shorter one ends.
+    /// The contents differ; `at` is the first differing byte, or the length of the shorter log.
     Bytes { broker: i32, at: usize },
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Compares the copies of one partition that the brokers in `wanted` are to have.
+/// Compares the replicas of one partition. `wanted` lists the brokers that must have one.
 pub fn compare(wanted: &[i32], copies: &[Replica]) -> Vec<Difference> {
     let has = |broker: &&i32| copies.iter().any(|copy| copy.broker == **broker);
     let missing = wanted.iter().filter(|broker| !has(broker));

@@ -1,11 +1,11 @@
-//! Random numbers that a seed decides, so that a failed run can be repeated.
+//! Seeded random numbers, so that a failed run can be reproduced.
 
 /// The `SplitMix64` generator: small, fast, and the same on every machine.
 #[derive(Debug, Clone)]
 pub struct Seeded(u64);
 
 impl Seeded {
-    /// A generator whose every number follows from `seed`.
+    /// Creates a generator whose output is determined by `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -24,7 +24,7 @@ impl Seeded {
         if end == 0 { 0 } else { self.bits() % end }
     }
 
-    /// True in `percent` of 100 calls.
+    /// Returns true with a probability of `percent`%.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }

@@ -1,4 +1,4 @@
-//! A keyed stream, written by hand while the broker comes and goes.
+//! Produces keyed records over the raw protocol, continuing across broker restarts.
 
 use std::io;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::batch;
 use crate::wire::Wire;
 
-/// Records of one batch at least, and the pause after it.
+/// Minimum number of records per batch; `PAUSE` is the delay between batches.
 const BATCH_MIN: i64 = 5;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A writer that goes on until it is stopped.
+/// A background producer that runs until it is stopped.
 pub struct Stream {
     port: u16,
     topic: String,
@@ -24,18 +24,18 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Creates the topic and begins to write.
+    /// Creates the topic and starts producing.
     ///
     /// # Errors
-    /// The topic cannot be created.
+    /// Fails if the topic cannot be created.
     pub fn start(port: u16, topic: &str, partitions: i32) -> io::Result<Self> {
         Self::start_at(port, topic, partitions, 0)
     }
 
-    /// The same with about so many records a second, if that is more than 250.
+    /// Like [`Stream::start`], at about `rate` records per second (at least 250).
     ///
     /// # Errors
-    /// The topic cannot be created.
+    /// Fails if the topic cannot be created.
     pub fn start_at(port: u16, topic: &str, partitions: i32, rate: i64) -> io::Result<Self> {
         let code = Wire::connect(port)?.create_topic(topic, partitions, &[])?;
         if code != 0 {
@@ -57,10 +57,10 @@ impl Stream {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Writes no more.
+    /// Stops producing.
     ///
     /// # Errors
-    /// The writer has failed.
+    /// Fails if the producer thread panicked.
     pub fn stop(&mut self) -> io::Result<()> {
         self.ending.store(true, Ordering::Relaxed);
         let ended = self.writer.take().map(JoinHandle::join);
@@ -70,10 +70,10 @@ impl Stream {
         }
     }
 
-    /// Where each partition ends now.
+    /// Returns the high watermark of each partition.
     ///
     /// # Errors
-    /// The broker does not say.
+    /// Fails if a fetch fails.
     pub fn ends(&self) -> io::Result<Vec<i64>> {
         let mut wire = Wire::connect(self.port)?;
         let end = |index| {
@@ -94,13 +94,15 @@ impl Drop for Stream {
     }
 }
 
-/// Milliseconds since 1970: what is older than a week would be deleted under the readers.
+/// The current time in milliseconds since 1970. Retention would delete records older than a week
+/// while they are being read.
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Writes to each partition in turn. A batch that is not acknowledged is sent again, so it may be there twice.
+/// Produces to the partitions in round-robin order. Unacknowledged batches are retried, so
+/// duplicates are possible.
 fn write(
     port: u16,
     topic: &str,

@@ -1,4 +1,5 @@
-//! TLS by hand: a client that says whom it speaks with, and the other side for servers of a test's own.
+//! Minimal TLS for tests: a client that exposes the peer's identity, and an acceptor for test
+//! servers.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpStream};
@@ -15,29 +16,31 @@ use security::{names, provider};
 
 use crate::certificates::Certificate;
 
-/// How long the other side may take to answer.
+/// Read and write timeout.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// A connection to a broker, over which a [`Wire`](crate::wire::Wire) can speak.
+/// A TLS connection to a broker, usable as the stream of a [`Wire`](crate::wire::Wire).
 pub type Secured = StreamOwned<ClientConnection, TcpStream>;
 
-/// Whom a client trusts, and what it shows; made once for many connections.
+/// A TLS client configuration (trusted CA and optional client certificate), reusable across
+/// connections.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<ClientConfig>);
 
 impl Client {
-    /// Trusts the authority in this file, and keeps no tickets: each handshake is a whole one.
+    /// Trusts the CA in the given file. Session resumption is disabled, so every handshake is a
+    /// full one.
     ///
     /// # Errors
-    /// The file is not there, or holds none.
+    /// Fails if the file is missing or contains no certificate.
     pub fn trusting(authority: &Path) -> io::Result<Self> {
         Self::new(authority, None)
     }
 
-    /// The same with a certificate of its own, for whoever asks for one.
+    /// Like [`Client::trusting`], with a client certificate for mutual TLS.
     ///
     /// # Errors
-    /// As [`Client::trusting`].
+    /// See [`Client::trusting`].
     pub fn showing(authority: &Path, own: &Certificate) -> io::Result<Self> {
         Self::new(authority, Some(own))
     }
@@ -60,10 +63,10 @@ impl Client {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Connects to this machine and shakes hands.
+    /// Connects to localhost and completes the handshake.
     ///
     /// # Errors
-    /// Nobody listens, or somebody who is not trusted.
+    /// Fails if the connection fails or the server's certificate is not trusted.
     pub fn connect(&self, port: u16) -> io::Result<Secured> {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
         stream.set_read_timeout(Some(ANSWER_WITHIN))?;
@@ -79,7 +82,7 @@ impl Client {
     }
 }
 
-/// The subject of the certificate that the other side has shown, such as `CN=server,OU=tests`.
+/// Returns the subject of the peer's certificate, such as `CN=server,OU=tests`.
 pub fn shown(secured: &Secured) -> Option<String> {
     names::subject(secured.conn.peer_certificates()?.first()?)
 }
@@ -90,10 +93,10 @@ fn read(files: &Certificate) -> io::Result<(Vec<CertificateDer<'static>>, Privat
     Ok((vec![certificate.map_err(io::Error::other)?], key))
 }
 
-/// Answers a handshake with a certificate.
+/// Wraps `stream` in a server-side TLS session with the given certificate.
 ///
 /// # Errors
-/// Its files cannot be used.
+/// Fails if the certificate or key cannot be loaded.
 pub fn accept(
     stream: TcpStream,
     by: &Certificate,

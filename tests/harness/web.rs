@@ -1,4 +1,4 @@
-//! A small web server that says what a test wants it to say, also what no honest one says.
+//! A small HTTP server whose response is set by the test, and may be malformed.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -10,10 +10,11 @@ use std::time::Duration;
 use crate::certificates::Certificate;
 use crate::tls;
 
-/// How long a client may take to ask, and to take its answer.
+/// Read and write timeout for client connections.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Answers every request alike until it is told another answer. Dropped, it is gone, and its port is free.
+/// Sends the same response to every request until the test changes it. Dropping it stops the server
+/// and frees the port.
 #[derive(Debug)]
 pub struct Web {
     pub port: u16,
@@ -23,10 +24,10 @@ pub struct Web {
 }
 
 impl Web {
-    /// Begins to serve `body` on a port of this machine; inside TLS if it has a certificate.
+    /// Starts serving `body` on a loopback port, over TLS if a certificate is given.
     ///
     /// # Errors
-    /// The port is taken.
+    /// Fails if the port is in use.
     pub fn start(port: u16, certificate: Option<&Certificate>, body: &str) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
         let (says, is_over) = (Arc::new(Mutex::new(page(body))), Arc::new(AtomicBool::new(false)));
@@ -38,19 +39,19 @@ impl Web {
                     return;
                 }
                 let answer = answer.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                // Whoever leaves before the end has heard enough.
+                // Clients may disconnect before reading the whole response.
                 let _left = serve(stream, certificate.as_ref(), &answer);
             }
         });
         Ok(Self { port, says, is_over, serving: Some(serving) })
     }
 
-    /// Serves this page from now on.
+    /// Serves `body` with status 200 from now on.
     pub fn say(&self, body: &str) {
         self.say_exactly(page(body));
     }
 
-    /// Answers with these very bytes from now on.
+    /// Responds with exactly these bytes from now on.
     pub fn say_exactly(&self, answer: Vec<u8>) {
         *self.says.lock().unwrap_or_else(PoisonError::into_inner) = answer;
     }
@@ -59,7 +60,7 @@ impl Web {
 impl Drop for Web {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
-        // So that it looks.
+        // Wake the accept loop so that it sees the flag.
         let _woken = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
         if let Some(serving) = self.serving.take() {
             let _ended = serving.join();
@@ -81,13 +82,13 @@ fn serve(stream: TcpStream, by: Option<&Certificate>, answer: &[u8]) -> io::Resu
     match by {
         None => reply(&stream, answer),
         Some(certificate) => {
-            // As many servers do, it ends without a word of TLS.
+            // Like many real servers, close without sending a TLS `close_notify`.
             reply(&mut tls::accept(stream, certificate)?, answer)
         }
     }
 }
 
-/// Reads a request up to its empty line, and answers; as some gateways do, not by versions of HTTP before 1.1.
+/// Reads the request headers and sends the response. Like some gateways, rejects HTTP/1.0.
 fn reply(mut stream: impl Read + Write, answer: &[u8]) -> io::Result<()> {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {

@@ -1,16 +1,16 @@
-//! The Kafka protocol by hand: enough of it to say what no honest client says, and to read the answers.
+//! A hand-written Kafka protocol client that can send malformed requests and read the responses.
 //!
-//! It shares no code with the broker, so that the two can disagree. Old, rigid versions are spoken
-//! where any will do; they are easier to bend.
+//! It shares no code with the broker, so it does not share the broker's bugs. It uses old,
+//! non-flexible API versions where possible because they are easier to corrupt.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long an answer may take.
+/// Timeout for connecting, sending and receiving.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// No answer that a test asks for is longer.
+/// Maximum response size in bytes.
 const ANSWER_MAX: usize = 200 << 20;
 
 pub const PRODUCE: i16 = 0;
@@ -22,7 +22,7 @@ pub const API_VERSIONS: i16 = 18;
 pub const CREATE_TOPICS: i16 = 19;
 pub const INIT_PRODUCER_ID: i16 = 22;
 
-/// Bytes being written, big-endian, as Kafka's rigid versions have them.
+/// A builder for big-endian request bytes, in the encoding of Kafka's non-flexible versions.
 #[derive(Debug, Default, Clone)]
 pub struct Bytes(pub Vec<u8>);
 
@@ -51,7 +51,7 @@ impl Bytes {
         self
     }
 
-    /// A string with its length in two bytes.
+    /// Appends a string with a two-byte length prefix.
     #[must_use]
     pub fn text(self, text: &str) -> Self {
         let mut out = self.i16(i16::try_from(text.len()).unwrap_or(i16::MAX));
@@ -59,13 +59,13 @@ impl Bytes {
         out
     }
 
-    /// No string.
+    /// Appends a null string.
     #[must_use]
     pub fn no_text(self) -> Self {
         self.i16(-1)
     }
 
-    /// Bytes with their length in four bytes.
+    /// Appends bytes with a four-byte length prefix.
     #[must_use]
     pub fn block(self, bytes: &[u8]) -> Self {
         let mut out = self.i32(i32::try_from(bytes.len()).unwrap_or(i32::MAX));
@@ -73,7 +73,7 @@ impl Bytes {
         out
     }
 
-    /// Bytes as they are.
+    /// Appends bytes without a length prefix.
     #[must_use]
     pub fn raw(mut self, bytes: &[u8]) -> Self {
         self.0.extend(bytes);
@@ -81,7 +81,7 @@ impl Bytes {
     }
 }
 
-/// Bytes being read.
+/// A response frame with a read cursor.
 #[derive(Debug, Clone)]
 pub struct Answer {
     bytes: Vec<u8>,
@@ -91,7 +91,7 @@ pub struct Answer {
 impl Answer {
     fn take(&mut self, count: usize) -> io::Result<&[u8]> {
         let end = self.at.checked_add(count).filter(|end| *end <= self.bytes.len());
-        let end = end.ok_or_else(|| io::Error::other("the answer is too short"))?;
+        let end = end.ok_or_else(|| io::Error::other("the response is too short"))?;
         let taken = &self.bytes[self.at..end];
         self.at = end;
         Ok(taken)
@@ -120,7 +120,7 @@ impl Answer {
         self.number(8)
     }
 
-    /// A string; none when its length is negative.
+    /// Reads a nullable string.
     pub fn text(&mut self) -> io::Result<Option<String>> {
         match usize::try_from(self.i16()?) {
             Ok(length) => Ok(Some(String::from_utf8_lossy(self.take(length)?).into_owned())),
@@ -128,19 +128,19 @@ impl Answer {
         }
     }
 
-    /// A block of bytes; empty when its length is negative.
+    /// Reads length-prefixed bytes; null is returned as empty.
     pub fn block(&mut self) -> io::Result<Vec<u8>> {
         let length = usize::try_from(self.i32()?).unwrap_or(0);
         Ok(self.take(length)?.to_vec())
     }
 
-    /// What was not read yet.
+    /// Returns the unread bytes.
     pub fn left(&self) -> &[u8] {
         &self.bytes[self.at..]
     }
 }
 
-/// A whole request: length, header with a null client id, body.
+/// Builds a request frame: length, header with a null client id, and body.
 pub fn request(api: i16, version: i16, correlation: i32, body: &[u8]) -> Vec<u8> {
     let mut head = Bytes::default().i16(api).i16(version).i32(correlation).no_text();
     if api != API_VERSIONS && is_flexible(api, version) || api == API_VERSIONS && version >= 3 {
@@ -151,7 +151,8 @@ pub fn request(api: i16, version: i16, correlation: i32, body: &[u8]) -> Vec<u8>
     Bytes::default().i32(length).raw(&head.0).raw(body).0
 }
 
-/// Whether an API's header ends with tagged fields at a version; only for the APIs named here.
+/// Returns whether this API version has tagged fields in its header. Covers only the APIs defined
+/// in this file.
 fn is_flexible(api: i16, version: i16) -> bool {
     let first = match api {
         PRODUCE | METADATA => 9,
@@ -164,7 +165,7 @@ fn is_flexible(api: i16, version: i16) -> bool {
     version >= first
 }
 
-/// A connection on which anything can be said.
+/// A connection on which arbitrary bytes can be sent to a broker.
 #[derive(Debug)]
 pub struct Wire<S = TcpStream> {
     pub stream: S,
@@ -175,15 +176,15 @@ impl Wire {
     /// Connects to a broker on loopback.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// Fails if the connection cannot be established.
     pub fn connect(port: u16) -> io::Result<Self> {
         Self::connect_to(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
     }
 
-    /// Connects to an address.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// When nobody listens.
+    /// Fails if the connection cannot be established.
     pub fn connect_to(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, ANSWER_WITHIN)?;
         stream.set_read_timeout(Some(ANSWER_WITHIN))?;
@@ -192,10 +193,11 @@ impl Wire {
         Ok(Self::over(stream))
     }
 
-    /// Whether the broker ends the connection within `limit`, whatever it sends before.
+    /// Returns whether the broker closes the connection within `limit`, discarding any data it
+    /// sends first.
     ///
     /// # Errors
-    /// When the socket cannot be set up.
+    /// Fails if the read timeout cannot be set.
     pub fn is_closed_within(&mut self, limit: Duration) -> io::Result<bool> {
         self.stream.set_read_timeout(Some(limit))?;
         let mut rest = [0; 4096];
@@ -210,63 +212,63 @@ impl Wire {
 }
 
 impl<S: Read + Write> Wire<S> {
-    /// Speaks over a connection that is open, in TLS perhaps.
+    /// Wraps an open stream, such as a TLS connection.
     pub fn over(stream: S) -> Self {
         Self { stream, correlation: 0 }
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
-    /// When the broker does not take them.
+    /// Fails if the write fails or times out.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes)
     }
 
-    /// Sends a request and waits for its answer, read up to the body of a rigid header.
+    /// Sends a request and returns its response, positioned after the correlation id.
     ///
     /// # Errors
-    /// When the connection ends or the answer is another request's.
+    /// Fails if the connection closes or the correlation id does not match.
     pub fn call(&mut self, api: i16, version: i16, body: &Bytes) -> io::Result<Answer> {
         self.correlation += 1;
         self.send(&request(api, version, self.correlation, &body.0))?;
         let mut answer = self.answer()?;
         let correlation = answer.i32()?;
         if correlation != i64::from(self.correlation) {
-            return Err(io::Error::other(format!("an answer to request {correlation}")));
+            return Err(io::Error::other(format!("response has unexpected correlation id {correlation}")));
         }
         Ok(answer)
     }
 
-    /// Waits for one frame.
+    /// Reads one response frame.
     ///
     /// # Errors
-    /// When the connection ends or nothing comes in time.
+    /// Fails if the connection closes or the read times out.
     pub fn answer(&mut self) -> io::Result<Answer> {
         let mut head = [0; 4];
         self.stream.read_exact(&mut head)?;
         let length = u32::from_be_bytes(head) as usize;
         if length > ANSWER_MAX {
-            return Err(io::Error::other(format!("an answer of {length} bytes")));
+            return Err(io::Error::other(format!("oversized response of {length} bytes")));
         }
         let mut bytes = vec![0; length];
         self.stream.read_exact(&mut bytes)?;
         Ok(Answer { bytes, at: 0 })
     }
 
-    /// Asks which versions are served, to see that the broker and this connection live.
+    /// Sends `ApiVersions` to check that the broker and this connection are alive.
     ///
     /// # Errors
-    /// When they do not.
+    /// Fails if there is no response or it has an error code.
     pub fn ping(&mut self) -> io::Result<()> {
         let error = self.call(API_VERSIONS, 0, &Bytes::default())?.i16()?;
         if error == 0 { Ok(()) } else { Err(io::Error::other(format!("error {error}"))) }
     }
 
-    /// Creates a topic with settings; the error code.
+    /// Creates a topic with the given configs and returns the error code.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// Fails if there is no response.
     pub fn create_topic(
         &mut self,
         name: &str,
@@ -285,10 +287,10 @@ impl<S: Read + Write> Wire<S> {
         answer.i16()
     }
 
-    /// Produces one block of bytes with `acks=all`; the error code and the base offset.
+    /// Produces `records` with `acks=all`, and returns the error code and base offset.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// Fails if there is no response.
     pub fn produce(
         &mut self,
         topic: &str,
@@ -303,10 +305,10 @@ impl<S: Read + Write> Wire<S> {
         Ok((answer.i16()?, answer.i64()?))
     }
 
-    /// Fetches from one partition; the error code, the high watermark, and the records.
+    /// Fetches from one partition, and returns the error code, high watermark and records.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// Fails if there is no response.
     pub fn fetch(
         &mut self,
         topic: &str,

@@ -53,7 +53,7 @@ fn every_failure_closes_the_connection_and_is_counted_and_logged() {
         assert!(wire.is_closed_within(Duration::from_secs(20)).unwrap(), "request {number}");
     }
     healthy.ping().unwrap();
-    for name in ["corelog_produce_acks_zero_failed_total", "corelog_produce_refused_total"] {
+    for name in ["corelog_produce_acks_zero_failed_total", "corelog_produce_errors_total"] {
         assert_eq!(fixture.plan.metric(name).unwrap(), failing.len() as f64, "{name}");
     }
     fixture.await_log("produce with acks=0 failed");

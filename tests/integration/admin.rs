@@ -1,4 +1,5 @@
-//! Topics come, are described, grow and go, in every version of every request, as Apache Kafka does it.
+//! Tests creating, describing, expanding and deleting topics in every API version, against Apache
+//! Kafka's behavior.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,8 @@ use protocol::{ErrorCode, TopicId};
 
 use crate::wire::{Client, Server};
 
-/// Name, code, id and number of partitions of each topic; no names ask for all topics.
+/// Returns each topic's name, error code, id and partition count. `None` for `names` requests all
+/// topics.
 fn metadata_of(
     client: &mut Client,
     version: i16,
@@ -37,7 +39,7 @@ fn metadata_of(
         names.iter().map(named).collect()
     });
     let request = MetadataRequest {
-        // Version 0 knows no null: an empty list is all topics there.
+        // Version 0 has no null array; an empty array means all topics.
         topics: if version == 0 { Some(topics.unwrap_or_default()) } else { topics },
         allow_auto_topic_creation: version < 4 || may_create == Creation::Allowed,
         ..MetadataRequest::default()
@@ -175,7 +177,7 @@ fn metadata_creates_a_topic_only_if_the_client_allows_it() {
     assert_eq!(invalid[0].1, ErrorCode::InvalidTopicException);
 
     let mut made = metadata_of(&mut client, 12, Some(&["made", "made"]), Creation::Allowed);
-    // The reference answers before the topic is there, and again until it is.
+    // Apache Kafka responds before the topic exists, so retry until it does.
     while server.is_kafka() && made[0].1 != ErrorCode::None {
         made = metadata_of(&mut client, 12, Some(&["made", "made"]), Creation::Allowed);
     }
@@ -305,7 +307,8 @@ fn sizes_on_disk_are_told_in_every_version() {
     }
 }
 
-/// A broker has one log directory, so a replica is there already or cannot be moved.
+/// A broker has a single log directory, so a replica is either already in the target directory or
+/// cannot be moved.
 #[test]
 fn replicas_stay_in_the_one_directory_there_is() {
     let server = Server::start(&[]);
@@ -333,7 +336,7 @@ fn replicas_stay_in_the_one_directory_there_is() {
         assert_eq!(move_to(&[(&here, "unknown", &[0])]), [(0, missing)]);
         assert_eq!(move_to(&[("/elsewhere", "t", &[0])]), [(0, nowhere)]);
         assert_eq!(move_to(&[("/elsewhere", "unknown", &[0])]), [(0, nowhere)]);
-        // Named twice, it counts as named last.
+        // If a partition is listed twice, the last entry wins.
         assert_eq!(move_to(&[("/a", "t", &[0, 1]), (&here, "t", &[0])]), [(0, fine), (1, nowhere)]);
     }
 }

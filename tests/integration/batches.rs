@@ -1,4 +1,4 @@
-//! Rows S11 to S16: batches that lie, and the error code that each lie earns.
+//! Cases S11 to S16: malformed record batches and the error code that each must produce.
 
 use tests::batch::{
     self, ATTRIBUTES, BASE_OFFSET, COUNT, CRC, LAST_OFFSET_DELTA, LENGTH, MAGIC, MAX_TIMESTAMP,
@@ -15,7 +15,7 @@ const OUT_OF_ORDER: i64 = 45;
 const TRANSACTIONAL_ID_DENIED: i64 = 53;
 const INVALID_RECORD: i64 = 87;
 
-/// Error codes, any of which a lie may earn.
+/// The error codes that are acceptable for a malformed batch.
 type Codes = &'static [i64];
 
 fn honest() -> Vec<u8> {
@@ -23,7 +23,7 @@ fn honest() -> Vec<u8> {
     batch::batch(&records, now_ms())
 }
 
-/// An honest batch with one field overwritten and the checksum made true again.
+/// Returns a valid batch with one field overwritten and the checksum recomputed.
 fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut lie = honest();
     put(&mut lie, at, bytes);
@@ -31,12 +31,12 @@ fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
     lie
 }
 
-/// An uncompressed batch around a record section of this many records.
+/// Wraps `section` in an uncompressed batch that claims `count` records.
 fn around(count: i32, section: &[u8]) -> Vec<u8> {
     whole(0, count, now_ms(), section)
 }
 
-/// Sends every lie; then the log must hold nothing but the one honest batch that follows.
+/// Sends every malformed batch, then checks that a following valid batch gets offset 0.
 fn judge(name: &str, rows: &[(&str, Vec<u8>, Codes)]) {
     let mut fixture = Fixture::start(name);
     let mut wire = fixture.topic("lies", &[]);
@@ -53,13 +53,13 @@ fn judge(name: &str, rows: &[(&str, Vec<u8>, Codes)]) {
         }
     }
     if is_foreign() {
-        // Kafka takes some lies that we refuse; what it says is printed to compare.
+        // Kafka accepts some batches that Corelog rejects; print its responses for comparison.
         println!("{name}:\n{}", wrong.join("\n"));
         return fixture.finish();
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let (code, offset) = wire.produce("lies", 0, &honest()).unwrap();
-    assert_eq!((code, offset), (0, 0), "a lie was appended");
+    assert_eq!((code, offset), (0, 0), "a malformed batch was appended");
     assert!(fixture.resident().saturating_sub(before) < GROWTH_MAX);
     fixture.finish();
 }
@@ -197,7 +197,8 @@ fn s14_bombs_are_not_unpacked_and_lies_of_the_codecs_do_no_harm() {
         return;
     }
     let mut fixture = Fixture::start("s14");
-    // A topic with a codec of its own has everything recompressed, so it must be unpacked.
+    // A topic with its own `compression.type` recompresses batches, which forces the broker to
+    // decompress them.
     let mut wire = fixture.topic("packed", &[("compression.type", "lz4")]);
     assert_eq!(wire.create_topic("tight", 1, &[("compression.type", "zstd")]).unwrap(), 0);
     for topic in ["packed", "tight"] {
@@ -214,19 +215,20 @@ fn s14_bombs_are_not_unpacked_and_lies_of_the_codecs_do_no_harm() {
     ]
     .concat();
     let rows: Vec<(&str, i16, Vec<u8>)> = vec![
-        ("zstd, 1 GiB of nothing", 4, zstd),
-        ("gzip, 500 MiB of nothing", 1, gzip),
+        ("zstd, 1 GiB of zeros", 4, zstd),
+        ("gzip, 500 MiB of zeros", 1, gzip),
         ("snappy that claims 4 GiB", 2, snappy_claim.to_vec()),
         ("lz4 that claims more than there is", 3, lz4_claim),
         ("gzip cut short", 1, vec![0x1F, 0x8B, 8, 0, 0, 0]),
-        ("zstd that is none", 4, b"this is no frame".to_vec()),
-        ("snappy that is none", 2, vec![0xFF; 40]),
-        ("lz4 that is none", 3, vec![0; 40]),
+        ("invalid zstd", 4, b"this is no frame".to_vec()),
+        ("invalid snappy", 2, vec![0xFF; 40]),
+        ("invalid lz4", 3, vec![0; 40]),
         ("nothing at all", 4, Vec::new()),
     ];
     for (name, codec, section) in rows {
         let lie = whole(codec, 1, now_ms(), &section);
-        // What is in the topic's own codec already is kept as it came.
+        // A batch that already uses the topic's codec is stored as is, so pick a topic with another
+        // codec.
         let topic = if codec == 3 { "tight" } else { "packed" };
         let (code, _) = wire.produce(topic, 0, &lie).unwrap();
         assert!([CORRUPT, TOO_LARGE, INVALID_RECORD].contains(&code), "{name}: error {code}");
@@ -239,7 +241,7 @@ fn s14_bombs_are_not_unpacked_and_lies_of_the_codecs_do_no_harm() {
     fixture.finish();
 }
 
-/// A reader that ends.
+/// Limits an infinite reader to a fixed length.
 trait TakeSome: std::io::Read + Sized {
     fn take_some(self, bytes: u64) -> std::io::Take<Self> {
         self.take(bytes)

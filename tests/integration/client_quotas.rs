@@ -1,4 +1,5 @@
-//! Quotas of clients: whoever takes too much is held back, on all connections and shards together.
+//! Client quotas: a client that exceeds its quota is throttled, across all its connections and all
+//! shards.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -35,16 +36,16 @@ use crate::wire::{Client, Server};
 mod enforcement;
 
 const TOPIC: &str = "orders";
-/// Bytes a second, and of one request.
+/// The quota in bytes per second; `REQUEST_BYTES` is the size of one request.
 const RATE: f64 = 2_000_000.0;
 const REQUEST_BYTES: usize = 100_000;
 
-/// Sets a quota, or takes it away, for one kind of name and all that have none of their own.
+/// Sets or removes the default quota of an entity type.
 pub(crate) fn alter(client: &mut Client, kind: &str, key: &str, value: Option<f64>) -> ErrorCode {
     alter_for(client, (kind, None), key, value)
 }
 
-/// The same for one name.
+/// Sets or removes the quota of one entity.
 fn alter_for(
     client: &mut Client,
     (kind, name): (&str, Option<&str>),
@@ -59,7 +60,7 @@ fn alter_for(
     answer.read::<AlterClientQuotasResponse<'_>>().entries[0].error_code
 }
 
-/// Writes once; how long the client is told to wait.
+/// Sends one produce request and returns the throttle time in milliseconds.
 fn produce(client: &mut Client, partition: i32, records: &[u8]) -> i32 {
     let data = PartitionProduceData { index: partition, records: Some(records) };
     let topic =
@@ -84,7 +85,8 @@ fn records() -> Vec<u8> {
     bytes
 }
 
-/// Bytes a second that so many connections write together once what was saved up is used.
+/// Measures the combined bytes per second of `connections` producers after the burst allowance is
+/// used up.
 fn rate(server: &Server, connections: i32) -> f64 {
     let records = records();
     let mut first = server.connect();
@@ -122,7 +124,7 @@ fn a_quota_holds_over_all_connections_and_shards_together() {
         let reached = rate(&server, connections);
         let share = reached / RATE;
         println!("{connections} connections: {share:.2} of the quota");
-        // Each connection may have one request more under way when the time is up.
+        // Each connection may have one extra request in flight when the measurement ends.
         let more = f64::from(connections) * REQUEST_BYTES as f64 / (4.0 * RATE);
         assert!(
             (0.9..1.1 + more).contains(&share),
@@ -151,7 +153,7 @@ fn readers_and_those_who_change_the_cluster_have_quotas_too() {
     let topic = FetchTopic { topic: TOPIC, partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { topics: vec![topic], ..FetchRequest::default() };
     let answer = server.connect().ask(Api::Fetch, 12, &request);
-    // 100,000 bytes at 1,000 a second, of which ten seconds' worth were saved up.
+    // 100,000 bytes at 1,000 bytes/s, less a burst allowance of ten seconds.
     let told = answer.read::<FetchResponse<'_>>().throttle_time_ms;
     assert!((85_000..95_000).contains(&told), "{told} ms");
 
@@ -168,7 +170,7 @@ fn readers_and_those_who_change_the_cluster_have_quotas_too() {
     assert_eq!(values, [("consumer_byte_rate", 1_000.0), ("controller_mutation_rate", 1.0)]);
 }
 
-/// Asks for everything that there is; how long the client is told to wait.
+/// Requests metadata for all topics and returns the throttle time.
 fn describe_all(client: &mut Client) -> Duration {
     let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let answer = client.ask(Api::Metadata, 12, &request);
@@ -176,7 +178,7 @@ fn describe_all(client: &mut Client) -> Duration {
     Duration::from_millis(told.try_into().unwrap())
 }
 
-/// How many such requests are answered within this time.
+/// Returns the number of Metadata requests that complete within `time`.
 fn count(client: &mut Client, time: Duration) -> usize {
     let began = Instant::now();
     std::iter::from_fn(|| (began.elapsed() < time).then(|| describe_all(client))).count()
@@ -228,24 +230,25 @@ fn who_takes_too_much_of_a_core_is_told_and_held_back_and_nobody_else() {
     let greedy = ("client-id", Some("greedy"));
     assert_eq!(alter_for(&mut other, greedy, key, Some(0.5)), ErrorCode::None);
 
-    // Half a hundredth of a core, of which ten seconds' worth are saved up.
+    // The quota is 0.5% of a core, with a burst allowance of ten seconds.
     let mut greedy = server.connect().named("greedy");
     let began = Instant::now();
     let told = loop {
-        assert!(began.elapsed() < Duration::from_secs(20), "it is never held back");
+        assert!(began.elapsed() < Duration::from_secs(20), "the client is never throttled");
         match describe_all(&mut greedy) {
             Duration::ZERO => {}
             told => break told,
         }
     };
-    // Kafka's clients wait by themselves; whoever does not is not read.
+    // Kafka clients back off on their own. If a client does not, the broker mutes its connection.
     assert!(told <= Duration::from_secs(1), "{told:?}");
     let asked = Instant::now();
     describe_all(&mut greedy);
     assert!(asked.elapsed() + Duration::from_millis(20) >= told, "{:?}", asked.elapsed());
 
-    // Also where that does not stand at the answer's beginning, and where the answer waits for the disk. With so little left, what
-    // these requests cost is not paid for before the next one comes.
+    // The throttle time must also be set where it is not the first field of the response, and where
+    // the response waits for the disk. The quota is now so low that every request is still
+    // throttled by the previous one.
     let set = alter_for(&mut other, ("client-id", Some("greedy")), key, Some(0.01));
     assert_eq!(set, ErrorCode::None);
     while describe_all(&mut greedy) < Duration::from_millis(500) {}
@@ -273,14 +276,14 @@ fn new_connections_of_an_address_have_a_quota() {
     assert_eq!(client.create(TOPIC, 1, &[]), ErrorCode::None);
     let key = "connection_creation_rate";
     assert_eq!(alter(&mut client, "ip", key, Some(1.0)), ErrorCode::None);
-    let before = server.plan.metric("corelog_connections_refused_total").unwrap();
+    let before = server.plan.metric("corelog_connections_rejected_total").unwrap();
     let begun = Instant::now();
     let connected: Vec<_> =
         (0..40).map(|_| std::net::TcpStream::connect(("127.0.0.1", server.plan.kafka))).collect();
-    let refused = || server.plan.metric("corelog_connections_refused_total").unwrap() - before;
-    // Ten are saved up, and one comes with each second.
+    let refused = || server.plan.metric("corelog_connections_rejected_total").unwrap() - before;
+    // The burst allowance is ten connections, and it refills at one per second.
     while refused() < 25.0 {
-        assert!(begun.elapsed() < Duration::from_secs(10), "{} were refused", refused());
+        assert!(begun.elapsed() < Duration::from_secs(10), "{} were rejected", refused());
         thread::sleep(Duration::from_millis(20));
     }
     drop(connected);
@@ -317,7 +320,7 @@ fn topics_that_are_made_on_first_use_count_too() {
         let answer = client.ask(Api::Metadata, 12, &request);
         answer.read::<MetadataResponse<'_>>().topics[0].error_code
     };
-    // One partition takes 100 s to pay for.
+    // At this rate, one partition uses up 100 s of quota.
     let key = "controller_mutation_rate";
     assert_eq!(alter(&mut client, "user", key, Some(0.01)), ErrorCode::None);
     assert_eq!(first_use(&mut client, "one"), ErrorCode::None);

@@ -1,4 +1,4 @@
-//! Compacted topics: what they take, and what is left of them.
+//! Compacted topics: which records they accept, and which records compaction retains.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,15 +20,15 @@ use tests::wire::Wire;
 use crate::fixture::{Fixture, is_foreign, now_ms};
 use crate::wire::{Client, Server};
 
-/// Nothing here takes longer on a busy machine.
+/// Generous enough for a busy machine.
 const SOON: Duration = Duration::from_secs(120);
 
-/// What one partition's part of a produce answer says.
+/// The result for one partition in a Produce response.
 #[derive(Debug, PartialEq, Eq)]
 struct Produced {
     error: ErrorCode,
     base_offset: i64,
-    /// Places in the batch that are to blame, and why.
+    /// The index and error message of each rejected record in the batch.
     records: Vec<(i32, String)>,
 }
 
@@ -54,7 +54,7 @@ fn produce(client: &mut Client, version: i16, topic: &str, records: &[u8]) -> Pr
     Produced { error: told.error_code, base_offset: told.base_offset, records: records.collect() }
 }
 
-/// A batch with these keys.
+/// Builds a batch with one record per key.
 fn keyed(compression: Compression, keys: &[Option<&str>]) -> Vec<u8> {
     let mut batch = BatchBuilder::new(compression);
     for key in keys {
@@ -75,7 +75,7 @@ fn records_without_a_key_are_refused_one_by_one() {
     let mut offset = 0;
     for codec in Compression::ALL {
         let mixed = keyed(codec, &[Some("a"), None, Some("b"), None]);
-        // An empty key is a key.
+        // An empty key is valid, unlike a null key.
         let whole = keyed(codec, &[Some("a"), Some("")]);
         for version in [3, 7, 8, 12] {
             if codec == Compression::Zstd && version < 7 {
@@ -90,7 +90,7 @@ fn records_without_a_key_are_refused_one_by_one() {
                 records: if version >= 8 { blamed } else { Vec::new() },
             };
             if server.is_kafka() {
-                // Its words name the partition.
+                // Apache Kafka's message includes the partition name, so skip comparing it.
                 assert_eq!(refused.error, expected.error, "{codec:?} {version}");
                 assert_eq!(refused.records.len(), expected.records.len(), "{codec:?} {version}");
             } else {
@@ -105,7 +105,7 @@ fn records_without_a_key_are_refused_one_by_one() {
 }
 
 fn metric(fixture: &Fixture, name: &str) -> f64 {
-    fixture.plan.metric(name).expect("a broker that tells its metrics")
+    fixture.plan.metric(name).expect("the broker exports the metric")
 }
 
 fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
@@ -116,10 +116,11 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// What a topic should hold: of each key, the newest offset and value; `None` was deleted.
+/// The expected contents of a topic: the newest offset and value of each key. `None` is a
+/// tombstone.
 type Newest = BTreeMap<String, (i64, Option<String>)>;
 
-/// Appends a batch of updates and deletions in any codec, and notes them.
+/// Appends a batch of updates and tombstones with a random codec, and records them in `newest`.
 fn update(wire: &mut Wire, newest: &mut Newest, seeded: &mut Seeded) {
     let codec = Compression::ALL[seeded.below(5) as usize];
     let mut batch = BatchBuilder::new(codec);
@@ -139,7 +140,7 @@ fn update(wire: &mut Wire, newest: &mut Newest, seeded: &mut Seeded) {
     newest.extend((base..).zip(records).map(|(offset, (key, value))| (key, (offset, value))));
 }
 
-/// Every record of the topic, up to its high watermark.
+/// Reads all records of the topic up to its high watermark.
 fn read_all(wire: &mut Wire) -> Vec<(i64, String, Option<String>)> {
     let mut found: Vec<(i64, String, Option<String>)> = Vec::new();
     let mut from = 0;
@@ -162,11 +163,12 @@ fn read_all(wire: &mut Wire) -> Vec<(i64, String, Option<String>)> {
         if from >= high_watermark {
             return found;
         }
-        assert!(!bytes.is_empty(), "reading stands still at {from} of {high_watermark}");
+        assert!(!bytes.is_empty(), "reading is stuck at {from} of {high_watermark}");
     }
 }
 
-/// The newest record of each key is there, at its offset; a deletion may be gone as a whole.
+/// Checks that each key's newest record is present at its offset. A deleted key may be missing
+/// entirely.
 fn compare(found: &[(i64, String, Option<String>)], newest: &Newest) {
     let mut left = newest.clone();
     for (offset, key, value) in found {
@@ -188,7 +190,7 @@ const COMPACTED: [(&str, &str); 4] = [
     ("delete.retention.ms", "100"),
 ];
 
-/// A stopped broker's directory is as the format says.
+/// Runs `corelog log verify` on the directory of a stopped broker.
 pub(crate) fn verify(dir: &Path) {
     let program = tests::place::corelog().unwrap();
     let told = Command::new(program).args(["log", "verify"]).arg(dir).output().unwrap();
@@ -212,7 +214,7 @@ fn the_newest_record_of_each_key_stays_through_kills() {
             appended += 200;
         }
         if round < 3 {
-            // In the middle of a pass, as far as one can aim.
+            // Try to kill the broker in the middle of a compaction pass.
             let written = metric(&fixture, "corelog_compaction_written_bytes_total");
             wait_until("a pass writes", || {
                 metric(&fixture, "corelog_compaction_written_bytes_total") > written
@@ -233,7 +235,7 @@ fn the_newest_record_of_each_key_stays_through_kills() {
     let found = read_all(&mut wire);
     compare(&found, &newest);
     assert!(found.len() < appended / 2, "{} of {appended} records left", found.len());
-    // The policy changes while the broker runs: what comes now is kept.
+    // Both cleanup policies can be combined on a topic created while the broker runs.
     let told = fixture.connect().create_topic("d", 1, &[("cleanup.policy", "compact,delete")]);
     assert_eq!(told.unwrap(), 0, "both at once, after {passes} passes");
     let dir = fixture.plan.dir.clone();
@@ -241,6 +243,6 @@ fn the_newest_record_of_each_key_stays_through_kills() {
     verify(&fixture.plan.dir);
     fixture.launch();
     compare(&read_all(&mut fixture.connect()), &newest);
-    assert!(!dir.join(".lost").exists(), "nothing is set aside");
+    assert!(!dir.join(".lost").exists(), "no files should be moved to .lost");
     fixture.finish();
 }

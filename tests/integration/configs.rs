@@ -1,4 +1,4 @@
-//! Configs are set, listed with where they come from, and taken away again.
+//! Tests setting, describing (with sources) and deleting configs.
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -22,7 +22,7 @@ pub(crate) const SET: i8 = 0;
 pub(crate) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
-/// What is told of one config: value, source, and synonyms as `name=value:source`.
+/// One described config: value, source, and synonyms as `name=value:source`.
 pub(crate) type Told = (Option<String>, i8, Vec<String>);
 
 pub(crate) fn describe(
@@ -193,7 +193,7 @@ fn a_brokers_setting_counts_for_its_topics() {
     assert!(listed.iter().any(|(name, _)| name == "log.segment.bytes"));
     let port = server.plan.kafka.to_string();
     let (listeners, ..) = one(&mut client, BROKER, "1", "advertised.listeners");
-    assert!(listeners.unwrap().contains(&port), "the broker says where it listens");
+    assert!(listeners.unwrap().contains(&port), "advertised.listeners must contain the port");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `corelog consume --group`, beside another client and in front of a reader that does not read.
+//! Tests `corelog consume --group` in a group with another client, and with a blocked stdout.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -13,7 +13,7 @@ use tests::wire::Wire;
 use crate::fixture::{Fixture, is_foreign, now_ms};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Members are heard often, so that changes and ends of sessions are soon known.
+/// Short heartbeat intervals and session timeouts, so that rebalances and expiries happen quickly.
 const SETTINGS: &str = "[defaults]\n\
     \"group.initial.rebalance.delay.ms\" = 0\n\
     \"group.min.session.timeout.ms\" = 1500\n\
@@ -25,7 +25,7 @@ const SETTINGS: &str = "[defaults]\n\
 /// A partition and an offset in it.
 type Place = (i32, i64);
 
-/// Members of one group, whose records are all seen here.
+/// The member processes of one group, and the records they have printed.
 struct Readers {
     members: Vec<Child>,
     sender: Sender<(usize, Place)>,
@@ -39,7 +39,7 @@ impl Readers {
         Self { members: Vec::new(), sender, heard, seen: BTreeSet::new() }
     }
 
-    /// One more, which prints a line for each record.
+    /// Starts another member, which must print one line per record.
     fn join(&mut self, command: &mut Command) {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program is there");
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
@@ -54,7 +54,8 @@ impl Readers {
         self.members.push(child);
     }
 
-    /// Writes to each of four partitions until each of `members` has read something, and then until all was read.
+    /// Produces to four partitions until each of `members` has consumed a record, then waits until
+    /// all records are consumed.
     fn all_read(&mut self, wire: &mut Wire, members: &[usize], sent: &mut usize) {
         let began = Instant::now();
         let mut silent: BTreeSet<usize> = members.iter().copied().collect();
@@ -76,7 +77,7 @@ impl Readers {
 impl Drop for Readers {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // It may have ended already.
+            // The process may already have exited.
             drop(member.kill());
             drop(member.wait());
         }
@@ -89,7 +90,7 @@ fn place_of(line: &str) -> Place {
     (i32::try_from(number()).expect("a partition"), number())
 }
 
-/// Ctrl-C: it must end soon, and well.
+/// Sends SIGINT and asserts that the process exits promptly and successfully.
 pub(crate) fn interrupt(child: &mut Child) {
     let pid = child.id().to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
@@ -98,7 +99,7 @@ pub(crate) fn interrupt(child: &mut Child) {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        assert!(began.elapsed() < Duration::from_secs(5), "it does not end");
+        assert!(began.elapsed() < Duration::from_secs(5), "the process did not exit after SIGINT");
         std::thread::sleep(Duration::from_millis(10));
     };
     assert!(status.success(), "{status}");
@@ -111,11 +112,11 @@ fn corelog(fixture: &Fixture, arguments: &[&str]) -> Command {
 }
 
 fn consume(fixture: &Fixture, more: &[&str]) -> Command {
-    let shape = ["consume", "news", "--group", "readers", "--quiet", "--format", "%p %o %v\\n"];
+    let shape = ["consume", "events", "--group", "readers", "--quiet", "--format", "%p %o %v\\n"];
     corelog(fixture, &[&shape[..], more].concat())
 }
 
-/// What a run that ends by itself prints.
+/// Runs `corelog consume` until it exits and returns the positions it printed.
 fn consumed(fixture: &Fixture, more: &[&str]) -> Vec<Place> {
     let output = consume(fixture, more).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -127,16 +128,16 @@ fn produce(wire: &mut Wire, partitions: i32, records: i32, value: &[u8]) {
     for partition in 0..partitions {
         for _ in 0..records {
             let one = batch(&[record(0, b"k", value)], now_ms());
-            assert_eq!(wire.produce("news", partition, &one).unwrap().0, 0);
+            assert_eq!(wire.produce("events", partition, &one).unwrap().0, 0);
         }
     }
 }
 
-/// How many members the group has, and how far it is behind.
+/// Returns the group's member count and lag.
 fn described(fixture: &Fixture) -> (usize, i64) {
     let output = corelog(fixture, &["group", "describe", "readers", "--json"]).output().unwrap();
     if !output.status.success() {
-        // Nobody has joined yet.
+        // The group does not exist until its first member joins.
         return (0, 0);
     }
     let told: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -154,13 +155,13 @@ fn consume_shares_a_group_with_another_client() {
     };
     let fixture = Fixture::start_with("consume-group", SETTINGS);
     let mut wire = fixture.connect();
-    assert_eq!(wire.create_topic("news", 4, &[]).unwrap(), 0);
-    // It speaks the classic protocol.
+    assert_eq!(wire.create_topic("events", 4, &[]).unwrap(), 0);
+    // kcat uses the classic group protocol.
     let mut stock = Command::new(kcat);
     stock.args(["-b", &fixture.plan.bootstrap(), "-q", "-u", "-f", "%p %o %s\\n"]);
     stock.args(["-X", "auto.offset.reset=earliest", "-X", "heartbeat.interval.ms=200"]);
     stock.args(["-X", "session.timeout.ms=1500"]);
-    stock.args(["-X", "auto.commit.interval.ms=200", "-G", "readers", "news"]);
+    stock.args(["-X", "auto.commit.interval.ms=200", "-G", "readers", "events"]);
     let (mut readers, mut sent) = (Readers::new(), 0);
     readers.join(&mut stock);
     readers.all_read(&mut wire, &[0], &mut sent);
@@ -170,8 +171,8 @@ fn consume_shares_a_group_with_another_client() {
     readers.all_read(&mut wire, &[0, 1, 2], &mut sent);
     assert_eq!(described(&fixture).0, 3);
     interrupt(&mut readers.members[1]);
-    assert_eq!(described(&fixture).0, 2, "it says that it leaves");
-    // One goes without a word.
+    assert_eq!(described(&fixture).0, 2, "an interrupted member must leave the group");
+    // Kill one member, so that it does not leave cleanly.
     readers.members[0].kill().unwrap();
     readers.all_read(&mut wire, &[2], &mut sent);
     interrupt(&mut readers.members[2]);
@@ -187,7 +188,7 @@ fn consume_goes_on_where_its_group_stands() {
     }
     let fixture = Fixture::start_with("consume-group-exit", SETTINGS);
     let mut wire = fixture.connect();
-    assert_eq!(wire.create_topic("news", 3, &[]).unwrap(), 0);
+    assert_eq!(wire.create_topic("events", 3, &[]).unwrap(), 0);
     assert_eq!(consumed(&fixture, &["--exit"]), []);
     produce(&mut wire, 2, 10, b"v");
     let mut all = consumed(&fixture, &["--count", "7"]);
@@ -196,8 +197,8 @@ fn consume_goes_on_where_its_group_stands() {
     assert_eq!((all.len(), described(&fixture)), (20, (0, 0)));
     assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 20, "each record once");
     assert_eq!(consumed(&fixture, &["--exit"]), []);
-    // A group that has read nothing begins where it is told.
-    let late = ["consume", "news", "--group", "late", "--offset", "latest", "--exit"];
+    // A group without committed offsets starts at `--offset`.
+    let late = ["consume", "events", "--group", "late", "--offset", "latest", "--exit"];
     assert!(corelog(&fixture, &late).output().unwrap().stdout.is_empty());
     let refused = consume(&fixture, &["--offset", "5"]).output().unwrap();
     let errors = String::from_utf8_lossy(&refused.stderr);
@@ -212,8 +213,8 @@ fn a_member_whose_output_nobody_reads_stays_in_its_group() {
     }
     let fixture = Fixture::start_with("consume-group-blocked", SETTINGS);
     let mut wire = fixture.connect();
-    assert_eq!(wire.create_topic("news", 1, &[]).unwrap(), 0);
-    // More than a pipe takes.
+    assert_eq!(wire.create_topic("events", 1, &[]).unwrap(), 0);
+    // More data than fits in a pipe buffer.
     produce(&mut wire, 1, 30, &[b'v'; 10_000]);
     let start = || {
         let mut child = consume(&fixture, &[]).stdout(Stdio::piped()).spawn().unwrap();
@@ -224,7 +225,7 @@ fn a_member_whose_output_nobody_reads_stays_in_its_group() {
     let (mut child, first, output) = start();
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {
-        assert_eq!(described(&fixture).0, 1, "it was sent away after {:?}", began.elapsed());
+        assert_eq!(described(&fixture).0, 1, "the member was removed after {:?}", began.elapsed());
     }
     let mut seen = vec![first.1];
     seen.extend(output.take(29).map(|line| place_of(&line.unwrap()).1));
@@ -232,16 +233,16 @@ fn a_member_whose_output_nobody_reads_stays_in_its_group() {
     interrupt(&mut child);
     assert_eq!(described(&fixture), (0, 0));
 
-    // It can be stopped while nobody reads, and does not say that it got rid of everything.
+    // A blocked member can be interrupted, and must not commit records that it has not printed.
     produce(&mut wire, 1, 30, &[b'v'; 10_000]);
     let (mut child, first, output) = start();
     interrupt(&mut child);
     let mut seen = BTreeSet::from([first]);
-    // The last line may be cut off.
+    // The last line may be truncated.
     let whole = output.map_while(Result::ok).filter(|line| line.ends_with(&"v".repeat(10_000)));
     seen.extend(whole.map(|line| place_of(&line)));
-    assert!(seen.len() < 30, "its output was not in its way");
+    assert!(seen.len() < 30, "stdout never blocked");
     seen.extend(consumed(&fixture, &["--exit"]));
-    assert!(seen.into_iter().eq((30..60).map(|offset| (0, offset))), "some were left out");
+    assert!(seen.into_iter().eq((30..60).map(|offset| (0, offset))), "records were skipped");
     fixture.finish();
 }

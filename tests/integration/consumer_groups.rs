@@ -1,5 +1,5 @@
-//! KIP-848 groups through raw sockets: members hand partitions over, commit by their epochs and outlive a kill; what is
-//! wrong is said in Kafka's codes.
+//! Tests KIP-848 groups over raw sockets: partition handover, commits by member epoch, recovery
+//! after a kill, and error codes.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ use crate::wire::{Client, Server};
 mod migration;
 mod settings;
 
-/// Finds the group's home; the first time brings its topic into being.
+/// Finds the group coordinator. The first call creates the offsets topic.
 pub(crate) fn find(client: &mut Client, group: &str) {
     loop {
         let request = FindCoordinatorRequest {
@@ -53,7 +53,8 @@ fn topic_id(client: &mut Client, name: &str) -> TopicId {
     answer.read::<MetadataResponse<'_>>().topics[0].topic_id
 }
 
-/// What a heartbeat is answered with: epoch and partitions of one topic, if any are told.
+/// A heartbeat response. `assignment` holds the partitions of one topic, if the response includes
+/// any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Told {
     code: ErrorCode,
@@ -62,7 +63,7 @@ struct Told {
     interval_ms: i32,
 }
 
-/// Tries again while the group's home is loading or being made.
+/// Sends a heartbeat, retrying while the group coordinator is loading or unavailable.
 fn beat(client: &mut Client, version: i16, request: &ConsumerGroupHeartbeatRequest<'_>) -> Told {
     loop {
         let answer = client.ask(Api::ConsumerGroupHeartbeat, version, request);
@@ -88,7 +89,7 @@ fn beat(client: &mut Client, version: i16, request: &ConsumerGroupHeartbeatReque
     }
 }
 
-/// A member that reads `t`.
+/// A member subscribed to topic `t`.
 struct Member {
     client: Client,
     group: &'static str,
@@ -107,7 +108,7 @@ impl Member {
         member
     }
 
-    /// A heartbeat that tells everything, and that it holds these partitions.
+    /// Sends a full heartbeat that reports these partitions as owned.
     fn say(&mut self, holds: &[i32]) -> Told {
         let mut owned = Vec::new();
         if !holds.is_empty() {
@@ -134,7 +135,7 @@ impl Member {
         told
     }
 
-    /// Does what it was told until nothing changes any more.
+    /// Heartbeats and acknowledges assignments until the epoch and assignment are stable.
     fn settle(&mut self) {
         loop {
             let (epoch, before) = (self.epoch, self.holds.clone());
@@ -189,10 +190,10 @@ impl Member {
     }
 }
 
-/// A member: its id, what it holds, and what it shall hold.
+/// A described member: its id, current assignment and target assignment.
 type Seen = (String, Vec<i32>, Vec<i32>);
 
-/// State and members of a group.
+/// Returns a group's error code, state and members.
 fn describe(client: &mut Client, version: i16, group: &str) -> (ErrorCode, String, Vec<Seen>) {
     let request = ConsumerGroupDescribeRequest { group_ids: vec![group], ..Default::default() };
     let answer = client.ask(Api::ConsumerGroupDescribe, version, &request);
@@ -226,7 +227,7 @@ fn list(client: &mut Client, group: &str) -> Option<(String, String, String)> {
     Some((state, kind, protocol))
 }
 
-/// `corelog group describe` knows these groups, too.
+/// Checks that `corelog group describe` reports the KIP-848 group correctly.
 fn told_by_corelog(server: &Server, one: &Member, two: &Member) {
     let program = tests::place::corelog().expect("it is built");
     let bootstrap = server.plan.bootstrap();
@@ -259,13 +260,13 @@ fn a_member_takes_over_and_nobody_else_stops() {
     one.settle();
     assert_eq!(one.holds.len(), 6);
     let mut two = Member::join(&server, "g", "two", topic);
-    assert_eq!(two.holds.len(), 0, "it was given what another holds");
-    // The first one learns that it must give three up, and reads the others on.
+    assert_eq!(two.holds.len(), 0, "got partitions that another member owns");
+    // The first member must revoke three partitions and keeps the other three.
     let all: Vec<i32> = one.holds.iter().copied().collect();
     let told = one.say(&all);
     assert_eq!(told.assignment.map(|kept| kept.len()), Some(3));
     two.settle();
-    assert_eq!(two.holds.len(), 0, "it was given what is not given up yet");
+    assert_eq!(two.holds.len(), 0, "got partitions that are not yet revoked");
     one.settle();
     two.settle();
     assert_eq!((one.holds.len(), two.holds.len()), (3, 3));
@@ -283,19 +284,19 @@ fn a_member_takes_over_and_nobody_else_stops() {
     let words = ["Stable", "consumer", "consumer"].map(str::to_owned);
     assert_eq!(list(&mut client, "g"), Some(words.into()));
     told_by_corelog(&server, &one, &two);
-    // Offsets go by the member's epoch.
+    // Offset commits and fetches are validated against the member epoch.
     let epoch = one.epoch;
     assert_eq!(one.commit("one", epoch, 17), ErrorCode::None);
     assert_eq!(one.commit("one", epoch + 1, 18), ErrorCode::StaleMemberEpoch);
-    // Who has not heard of its newest epoch yet speaks for what it has kept (KIP-1251).
+    // A member with an older epoch may still commit for partitions it has kept (KIP-1251).
     assert_eq!(one.commit("one", epoch - 1, 17), ErrorCode::None);
-    assert_eq!(one.commit("nobody", epoch, 18), ErrorCode::UnknownMemberId);
+    assert_eq!(one.commit("unknown", epoch, 18), ErrorCode::UnknownMemberId);
     assert_eq!(one.commit("", -1, 18), ErrorCode::UnknownMemberId);
     assert_eq!(one.fetch(Some("one"), epoch), Ok(17));
     assert_eq!(one.fetch(Some("one"), epoch - 1), Err(ErrorCode::StaleMemberEpoch));
-    assert_eq!(one.fetch(Some("nobody"), epoch), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(one.fetch(Some("unknown"), epoch), Err(ErrorCode::UnknownMemberId));
     assert_eq!(one.fetch(None, -1), Ok(17));
-    // Everything is as it was after a kill.
+    // The group's state survives a broker kill.
     server.kill_and_restart();
     (client, one.client, two.client) = (server.connect(), server.connect(), server.connect());
     let before = (one.epoch, one.holds.clone(), two.epoch, two.holds.clone());
@@ -303,7 +304,7 @@ fn a_member_takes_over_and_nobody_else_stops() {
     two.settle();
     assert_eq!((one.epoch, one.holds.clone(), two.epoch, two.holds.clone()), before);
     assert_eq!(one.fetch(Some("one"), epoch), Ok(17));
-    // One goes, and the other gets everything.
+    // One member leaves, and the other is assigned all partitions.
     one.epoch = -1;
     assert_eq!(one.say(&[]).code, ErrorCode::None);
     two.settle();
@@ -378,13 +379,14 @@ fn what_members_of_the_new_protocol_do_wrong_is_said_in_kafkas_codes() {
         (one.instance_id, one.member_id, one.member_epoch) = (Some("fixed"), "twin", epoch);
     };
     assert_eq!(code(1, &stranger), ErrorCode::FencedInstanceId);
-    // The broker makes the id for clients that cannot.
+    // In version 0 the broker generates the member id.
     let request = ConsumerGroupHeartbeatRequest { member_id: "", ..good.clone() };
     let answer = client.ask(Api::ConsumerGroupHeartbeat, 0, &request);
     let told = answer.read::<ConsumerGroupHeartbeatResponse<'_>>();
     assert_eq!(told.error_code, ErrorCode::None);
     assert!(told.member_id.is_some_and(|id| id.len() >= 22));
-    // A classic description does not know it, nor the other way round.
+    // The classic `DescribeGroups` does not find a KIP-848 group, and neither API finds a missing
+    // one.
     let request = DescribeGroupsRequest { groups: vec!["g"], ..DescribeGroupsRequest::default() };
     let answer = client.ask(Api::DescribeGroups, 6, &request);
     let told = answer.read::<DescribeGroupsResponse<'_>>();
@@ -420,6 +422,6 @@ fn a_group_without_members_goes_from_one_protocol_to_the_other() {
     assert_eq!(join("g", "connect"), ErrorCode::MemberIdRequired);
     let words = ["Empty", "classic", ""].map(str::to_owned);
     assert_eq!(list(&mut one.client, "g"), Some(words.into()));
-    // What was committed stays.
+    // Committed offsets are retained.
     assert_eq!(one.fetch(None, -1), Ok(5));
 }

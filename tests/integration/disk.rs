@@ -1,4 +1,4 @@
-//! Bad days of the disk: it fills up, it fails a sync, it holds what we did not write (row S30).
+//! Disk faults: a full disk, a failed sync and corrupt files (case S30).
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -17,18 +17,18 @@ use crate::fixture::{Fixture, is_foreign, now_ms};
 
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Error codes that tell a client to come again: timed out, storage error, not enough replicas.
+/// Retriable error codes: leader not available, timed out, not enough replicas, storage error.
 const RETRIABLE: [i64; 4] = [5, 7, 19, 56];
 const STORAGE_ERROR: i64 = 56;
 
-/// A broker whose directory lies on a disk of its own.
+/// A broker whose data directory is on a dedicated simulated disk.
 struct OnDisk {
     fixture: Fixture,
     device: Device,
     image: PathBuf,
 }
 
-/// Nothing when this machine cannot make such a disk; under CI that fails.
+/// Returns `None` if this machine cannot create such a disk. In CI that is a test failure.
 fn on_disk(name: &str, megabytes: u64) -> Option<OnDisk> {
     if is_foreign() {
         return None;
@@ -50,7 +50,7 @@ pub(crate) fn one(value: &[u8]) -> Vec<u8> {
     batch(&[record(0, b"k", value)], now_ms())
 }
 
-/// The base offsets that a fetch from the beginning returns.
+/// Returns the base offsets of all batches in partition 0.
 fn offsets(wire: &mut Wire, topic: &str) -> Vec<i64> {
     let mut found = Vec::new();
     loop {
@@ -101,12 +101,12 @@ fn a_full_volume_that_grows_takes_records_again() {
     fixture.leave();
 }
 
-/// A mounted file system whose size can be changed while it is in use, as that of a pod's volume; ext4 grows only for
-/// administrators who have more rights than containers give.
+/// A tmpfs mount that can be resized while in use, like a pod's volume. Resizing ext4 would need
+/// privileges that containers lack.
 struct Volume(PathBuf);
 
 impl Volume {
-    /// Nothing when this machine lets nobody mount one; under CI that fails.
+    /// Returns `None` if mounting is not permitted on this machine. In CI that is a test failure.
     fn of(place: &Path, megabytes: u64) -> Option<Self> {
         fs::create_dir_all(place).unwrap();
         let volume = Self(place.to_owned());
@@ -134,7 +134,7 @@ fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
     let value = vec![0xAB; 500_000];
     let mut acknowledged = Vec::new();
     let mut refused = 0;
-    // Nothing that holds 128 MiB takes 400 of these.
+    // 400 batches of this size exceed a 128 MiB disk.
     for _ in 0..400 {
         let (code, offset) = wire.produce("filling", 0, &one(&value)).unwrap();
         if code == 0 {
@@ -142,7 +142,7 @@ fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
         } else {
             assert!(
                 RETRIABLE.contains(&code),
-                "error {code} does not tell the client to come again"
+                "error {code} is not retriable"
             );
             refused += 1;
         }
@@ -155,7 +155,7 @@ fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
     assert_eq!(
         offsets(&mut wire, "filling"),
         acknowledged,
-        "what is there is not what was acknowledged"
+        "the stored offsets differ from the acknowledged ones"
     );
 
     make_room();
@@ -166,7 +166,7 @@ fn a_full_disk_heals(fixture: &mut Fixture, make_room: impl FnOnce()) {
             acknowledged.push(offset);
             break;
         }
-        assert!(Instant::now() < deadline, "error {code} although there is room again");
+        assert!(Instant::now() < deadline, "error {code} although space was freed");
     }
     fixture.kill();
     fixture.launch();
@@ -197,7 +197,8 @@ fn a_failed_sync_fences(io: &str) {
         acknowledged.push(offset);
     }
     device.fail_next_flush().unwrap();
-    // The flush that fails may be one that no produce waits for; but soon one does.
+    // The failing flush may be one that no produce request waits for, so keep producing until it
+    // has happened.
     let deadline = Instant::now() + HEALED_WITHIN;
     while !device.flush_has_failed().unwrap() {
         match wire.produce("synced", 0, &one(b"during")) {
@@ -207,14 +208,15 @@ fn a_failed_sync_fences(io: &str) {
         }
         assert!(Instant::now() < deadline, "nothing was flushed");
     }
-    // The broker hears of it from the thread that waited for that flush. What it has acknowledged until then was flushed anew.
+    // The broker learns of the failure from the thread that waited for that flush. Records
+    // acknowledged until then were made durable by a later flush.
     while fixture.plan.metric("corelog_store_fenced").is_ok_and(|fenced| fenced == 0.0) {
         if let Ok((0, offset)) = wire.produce("synced", 0, &one(b"during")) {
             acknowledged.push(offset);
         }
-        assert!(Instant::now() < deadline, "nobody has heard of the failure");
+        assert!(Instant::now() < deadline, "the broker did not detect the failed flush");
     }
-    // From here on the disk says that all is well, and must not be believed.
+    // Later flushes succeed, but the broker must not trust them.
     for _ in 0..20 {
         match wire.produce("synced", 0, &one(b"after")) {
             Ok((code, _)) => assert_eq!(code, STORAGE_ERROR, "acknowledged on a disk that failed"),
@@ -237,7 +239,7 @@ fn a_failed_sync_fences(io: &str) {
     fixture.leave();
 }
 
-/// How a file is spoilt.
+/// A way to corrupt a file.
 #[derive(Debug, Clone, Copy)]
 enum Harm {
     Flip,
@@ -278,7 +280,7 @@ fn s30_a_hostile_directory_is_served_or_refused_and_never_a_reason_to_fall() {
         match Broker::start(&fixture.plan) {
             Ok(broker) => {
                 served += 1;
-                // Whatever is left can be asked for, and every batch that comes is whole.
+                // Fetching whatever data remains must get a response.
                 let mut wire = fixture.connect();
                 for name in ["one", "two"] {
                     let answer = wire.fetch(name, 0, 0);
@@ -300,11 +302,11 @@ fn s30_a_hostile_directory_is_served_or_refused_and_never_a_reason_to_fall() {
         assert!(!log.contains("panicked"), "{harm:?} of {}:\n{log}", file.display());
     }
     assert_eq!(served + refused, 40);
-    assert!(served > 0, "nothing was served with one file spoilt");
+    assert!(served > 0, "the broker never started with a corrupt file");
     fixture.leave();
 }
 
-/// Where the groups of a ring file lie: each one's first byte, and the bytes of its payload.
+/// Returns the file offset and payload length of each journal group in a ring file.
 fn groups_of(ring: &Path) -> Vec<(u64, u64)> {
     let bytes = fs::read(ring).unwrap();
     let blocks = bytes.chunks(4096).enumerate();
@@ -315,11 +317,11 @@ fn groups_of(ring: &Path) -> Vec<(u64, u64)> {
     groups.collect()
 }
 
-/// The fields of a group's header, each by its first byte (docs/format.md 3.2).
+/// Byte offsets of the fields in a journal group header (docs/format.md 3.2).
 const FIELDS: [u64; 15] = [0, 4, 6, 8, 12, 16, 32, 40, 48, 52, 56, 64, 72, 80, 84];
 
-/// The coordinator's journal carries the metadata: what is lost there may leave nothing to serve, but then the process says
-/// so and ends.
+/// The coordinator's journal holds the metadata, so corruption may leave nothing to serve. The
+/// process must then exit with a one-line error.
 #[test]
 fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line() {
     if is_foreign() {
@@ -335,7 +337,8 @@ fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line(
     copy(&fixture.plan.dir, &sound);
     let ring = fixture.plan.dir.join("coordinator/log/shards/0/ring-0");
     let mut groups = groups_of(&ring);
-    // Whether the newest were acknowledged nobody can tell: damage to them is a torn tail.
+    // Skip the newest groups: damage to them cannot be distinguished from a torn, unacknowledged
+    // write.
     groups.truncate(groups.len() - 2);
     assert!(groups.len() > 5, "{groups:?}");
 
@@ -343,7 +346,7 @@ fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line(
     let mut below = |bound: u64| seeded.below(bound);
     let mut places: Vec<u64> =
         FIELDS.iter().map(|field| groups[below(groups.len() as u64) as usize].0 + field).collect();
-    // The first payloads make the log and its first entries.
+    // The first payloads create the log and its first entries.
     places.extend(groups[..5].iter().map(|(at, payload)| at + 128 + payload / 2));
     for _ in 0..10 {
         let (at, payload) = groups[below(groups.len() as u64) as usize];
@@ -364,7 +367,7 @@ fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line(
         match started {
             Ok(broker) => {
                 served += 1;
-                assert!(said.contains("lost"), "byte {place}: nothing is told:\n{said}");
+                assert!(said.contains("lost"), "byte {place}: the loss was not logged:\n{said}");
                 fixture.connect().ping().unwrap();
                 broker.kill().unwrap();
             }
@@ -377,7 +380,7 @@ fn s30_a_flipped_bit_in_the_coordinators_journal_is_told_or_refused_in_one_line(
             }
         }
     }
-    // Alone it does not guess what was decided.
+    // A single coordinator must not guess lost metadata, so some starts must fail.
     assert!(refused > 0, "{served} served");
     fixture.leave();
 }

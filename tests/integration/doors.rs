@@ -1,4 +1,4 @@
-//! Listeners for native clients and for whoever watches the broker: the same users, passwords and rules as for Kafka clients.
+//! Native and admin listeners use the same users, passwords and ACLs as Kafka listeners.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -13,10 +13,11 @@ use tests::seeded::Seeded;
 use crate::fixture::{Fixture, is_foreign};
 
 const PASSWORD: &str = "open sesame";
-/// How long a login holds: a client that others keep from running must still have the time to renew it.
+/// SASL session lifetime. Long enough for a client on a busy machine to reauthenticate.
 const LOGIN: Duration = Duration::from_secs(4);
 
-/// A broker with rules, two users, and one listener of this dialect where they must log in; and its port.
+/// Starts a broker with ACLs, two users and a SASL listener for the given wire protocol. Also
+/// returns that listener's port.
 fn start(name: &str, dialect: &str) -> (Fixture, u16) {
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | name.len() as u64);
     let port = place::free_port(&mut seeded).unwrap();
@@ -25,7 +26,7 @@ fn start(name: &str, dialect: &str) -> (Fixture, u16) {
          [defaults]\n\"connections.max.reauth.ms\" = {}\n\
          [users.alice]\npassword-file = \"password\"\n[users.bob]\npassword-file = \"password\"\n\
          [[listeners]]\nname = \"USERS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n\
-         dialect = \"{dialect}\"\n",
+         wire-protocol = \"{dialect}\"\n",
         LOGIN.as_millis()
     );
     let mut fixture = Fixture::prepare(name, &config);
@@ -34,7 +35,7 @@ fn start(name: &str, dialect: &str) -> (Fixture, u16) {
     (fixture, port)
 }
 
-/// One of our commands, to be run by somebody who reaches the broker by `port`.
+/// Builds a `corelog` command that connects to `port` as `user`.
 fn corelog(fixture: &Fixture, (dialect, port, user): (&str, u16, &str), words: &[&str]) -> Command {
     let mut command = Command::new(place::corelog().unwrap());
     command.args(words).args(["--protocol", dialect, "--bootstrap", &format!("127.0.0.1:{port}")]);
@@ -43,7 +44,7 @@ fn corelog(fixture: &Fixture, (dialect, port, user): (&str, u16, &str), words: &
     command
 }
 
-/// Runs a command to its end; gives whether it has succeeded, and all that it says.
+/// Runs a command to completion. Returns whether it succeeded, and its stdout and stderr.
 fn run(mut command: Command, input: &str) -> (bool, String) {
     let mut child = command.spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
@@ -59,12 +60,13 @@ fn allow(fixture: &Fixture, user: &str, rule: &[&str]) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Clients of one dialect log in, may do what rules say, and go on for longer than a login holds.
+/// Checks that clients of one wire protocol authenticate, are authorized by ACLs, and keep working
+/// beyond the session lifetime.
 fn users_come_by(dialect: &str) {
     if is_foreign() {
         return;
     }
-    let (fixture, port) = start(&format!("doors-{dialect}"), dialect);
+    let (fixture, port) = start(&format!("listeners-{dialect}"), dialect);
     let by = |user| (dialect, port, user);
     drop(fixture.topic("orders", &[]));
     let (may, said) = run(corelog(&fixture, by("alice"), &["produce", "orders"]), "one\n");
@@ -79,18 +81,18 @@ fn users_come_by(dialect: &str) {
         let (may, said) = run(corelog(&fixture, by("alice"), &["produce", "orders"]), line);
         assert!(may, "{said}");
         assert_eq!(lines.next().unwrap().unwrap(), line);
-        // That time passes is what is tried here.
+        // Sleep on purpose, so that the consumer has to reauthenticate.
         std::thread::sleep(LOGIN * 2);
     }
     reading.kill().unwrap();
     reading.wait().unwrap();
 
     let (may, _) = run(corelog(&fixture, by("bob"), &["produce", "orders"]), "three\n");
-    assert!(!may, "there is no rule for him");
+    assert!(!may, "bob has no ACL and must be denied");
     let (may, said) = run(corelog(&fixture, by("carol"), &["topic", "list"]), "");
     assert!(!may && said.contains("Authentication failed"), "{said}");
     let log = fixture.log();
-    assert!(!log.contains("session expired"), "a login was not renewed: {log}");
+    assert!(!log.contains("session expired"), "a client did not reauthenticate: {log}");
     fixture.finish();
 }
 
@@ -104,7 +106,8 @@ fn our_client_renews_its_login() {
     users_come_by("kafka");
 }
 
-/// The status and the text that are answered to a user.
+/// Sends an HTTP GET, optionally with basic authentication. Returns the status and the whole
+/// response.
 fn get(port: u16, path: &str, user: Option<(&str, &str)>) -> (u16, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let login = user.map(|(user, password)| {
@@ -124,7 +127,7 @@ fn metrics_are_for_those_who_may_describe_the_cluster() {
     if is_foreign() {
         return;
     }
-    let (fixture, port) = start("doors-admin", "admin");
+    let (fixture, port) = start("listeners-admin", "admin");
     allow(&fixture, "User:alice", &["--operation", "describe", "--cluster"]);
     let (status, answer) = get(port, "/metrics", None);
     assert!(status == 401 && answer.contains("WWW-Authenticate: Basic"), "{answer}");

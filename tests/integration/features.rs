@@ -1,4 +1,4 @@
-//! What the broker speaks and what the cluster has agreed on: ApiVersions, and UpdateFeatures, which changes it.
+//! Tests supported and finalized features in ApiVersions, and changing them with UpdateFeatures.
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -16,7 +16,7 @@ use crate::wire::{Client, Server};
 
 const GROUPS: &str = "group.version";
 
-/// A request as an honest client begins it.
+/// A valid ApiVersions request.
 fn hello() -> ApiVersionsRequest<'static> {
     ApiVersionsRequest {
         client_software_name: "test",
@@ -25,7 +25,7 @@ fn hello() -> ApiVersionsRequest<'static> {
     }
 }
 
-/// The finalized level of KIP-848 groups, which no answer names while it is 0.
+/// Returns the finalized level of `group.version` (KIP-848). Responses omit a feature at level 0.
 fn level(client: &mut Client) -> i16 {
     let answer = client.ask(Api::ApiVersions, 4, &hello());
     let told = answer.read::<ApiVersionsResponse<'_>>();
@@ -44,7 +44,7 @@ fn the_cluster_has_agreed_on_the_new_protocol() {
         assert_eq!(finalized.map(|one| one.max_version_level), Some(1));
         assert!(told.finalized_features_epoch >= 0);
         let supported = told.supported_features.iter().find(|one| one.name == GROUPS);
-        // Its lowest version is 0, which version 3 of the answer cannot say.
+        // The feature's minimum version is 0, which a version 3 response cannot represent.
         assert_eq!(supported.is_some(), version >= 4);
     }
 }
@@ -64,12 +64,12 @@ fn a_client_that_means_another_broker_is_told_to_begin_anew() {
         (here, -2, ErrorCode::RebootstrapRequired),
         (Some("another"), broker, ErrorCode::RebootstrapRequired),
         (Some(""), broker, ErrorCode::RebootstrapRequired),
-        // One without the other says too little, even if it is right.
+        // The cluster id and the node id must be given together, even if the one given is correct.
         (here, -1, ErrorCode::InvalidRequest),
         (Some(""), -1, ErrorCode::InvalidRequest),
         (None, broker, ErrorCode::InvalidRequest),
     ] {
-        // All on one connection: it stays open.
+        // All cases share one connection, which must stay open.
         let request = ApiVersionsRequest { cluster_id, node_id, ..hello() };
         let answer = client.ask(Api::ApiVersions, 5, &request);
         let told = answer.read::<ApiVersionsResponse<'_>>();
@@ -79,7 +79,7 @@ fn a_client_that_means_another_broker_is_told_to_begin_anew() {
     }
 }
 
-/// Changes features in the newest version; the code and the text of the answer.
+/// Sends UpdateFeatures in the newest version and returns the error code and message.
 fn update(
     client: &mut Client,
     validate_only: bool,
@@ -117,25 +117,26 @@ fn levels_change_as_the_request_allows_and_as_this_build_can() {
         assert_eq!(code, ErrorCode::InvalidUpdateVersion, "{feature} {to} {kind}");
         let begins = format!("Invalid update version {to} for feature {feature}. ");
         assert!(message.contains(&begins) && message.contains(reason), "{message}");
-        // One that cannot be keeps the others from being done; of two for one feature the last counts.
+        // One invalid update fails the whole request. If a feature is listed twice, the last entry
+        // wins.
         let both = [(GROUPS, 0, DOWN), (feature, to, kind)];
         assert_eq!(update(&mut client, false, &both).0, ErrorCode::InvalidUpdateVersion);
         assert_eq!(level(&mut client), 1);
     }
     let fine = (ErrorCode::None, String::new());
-    // What is so already is no change, whichever way it was to go.
+    // Setting the current level is a no-op, regardless of the upgrade type.
     for unchanged in
         [&[][..], &[(GROUPS, 1, UP)], &[(GROUPS, 1, SAFELY_DOWN)], &[(GROUPS, 1, DOWN)]]
     {
         assert_eq!(update(&mut client, false, unchanged), fine, "{unchanged:?}");
     }
     assert_eq!(update(&mut client, true, &[(GROUPS, 0, SAFELY_DOWN)]), fine);
-    assert_eq!(level(&mut client), 1, "it was only asked");
+    assert_eq!(level(&mut client), 1, "validate_only must not change the level");
     assert_eq!(join(&mut client), ErrorCode::None);
 
     assert_eq!(update(&mut client, false, &[(GROUPS, 0, SAFELY_DOWN)]), fine);
     if !server.is_kafka() {
-        // Another start does not bring it back.
+        // A restart must not restore the old level.
         server.kill_and_restart();
         client = server.connect();
     }
@@ -149,7 +150,7 @@ fn levels_change_as_the_request_allows_and_as_this_build_can() {
     assert_eq!(join(&mut client), ErrorCode::None);
 }
 
-/// Joins a KIP-848 group, once it has a home.
+/// Joins a KIP-848 group, waiting for its group coordinator to become available.
 fn join(client: &mut Client) -> ErrorCode {
     let request = FindCoordinatorRequest { coordinator_keys: vec!["g"], ..Default::default() };
     loop {
@@ -170,7 +171,8 @@ fn join(client: &mut Client) -> ErrorCode {
     loop {
         let answer = client.ask(Api::ConsumerGroupHeartbeat, 1, &request);
         let code = answer.read::<ConsumerGroupHeartbeatResponse<'_>>().error_code;
-        // Apache Kafka names a coordinator before that one knows of it.
+        // Apache Kafka may return a group coordinator that has not yet loaded the group's
+        // partition.
         if !matches!(code, ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator) {
             return code;
         }
@@ -198,7 +200,8 @@ fn older_versions_say_what_became_of_each_feature() {
         };
         let done = (ErrorCode::None, vec![(GROUPS.to_owned(), ErrorCode::None)]);
         assert_eq!(update(0, false), (ErrorCode::InvalidUpdateVersion, vec![]));
-        // Apache Kafka loses this permission of version 0 on the way to its controller.
+        // Apache Kafka drops the `allow_downgrade` flag of version 0 when it forwards the request
+        // to its controller.
         if version > 0 || !server.is_kafka() {
             assert_eq!(update(0, true), done, "version {version}");
         }

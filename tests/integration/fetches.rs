@@ -1,4 +1,4 @@
-//! Row S21: small requests for much.
+//! Case S21: small fetch requests that demand very large responses.
 
 use std::net::Shutdown;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::fixture::{Fixture, is_foreign, now_ms};
 const PARTITIONS: i32 = 40;
 const RESPONSE_MAX: usize = 17 << 20;
 
-/// A topic with a megabyte in each of many partitions.
+/// Creates a topic with one megabyte in each of many partitions.
 fn full(fixture: &Fixture) -> Wire {
     let mut wire = fixture.connect();
     assert_eq!(wire.create_topic("full", PARTITIONS, &[]).unwrap(), 0);
@@ -23,7 +23,7 @@ fn full(fixture: &Fixture) -> Wire {
     wire
 }
 
-/// A fetch of all partitions, each asked for as much as can be said.
+/// Builds a fetch of all partitions with the largest possible size limits.
 fn greedy(wait_ms: i32, least: i32, offset: i64) -> Bytes {
     let body = Bytes::default().i32(-1).i32(wait_ms).i32(least).i32(i32::MAX).i8(0).i32(1);
     let mut body = body.text("full").i32(PARTITIONS);
@@ -43,7 +43,7 @@ fn s21_a_greedy_fetch_is_answered_in_parts() {
     let answer = wire.call(FETCH, 4, &greedy(100, 1, 0)).unwrap();
     let length = answer.left().len();
     assert!(length > 1 << 20, "only {length} bytes: nothing was read");
-    assert!(length <= RESPONSE_MAX, "{length} bytes in one answer");
+    assert!(length <= RESPONSE_MAX, "{length} bytes in one response");
     fixture.finish();
 }
 
@@ -57,7 +57,7 @@ fn s21_many_greedy_fetches_at_once_stay_within_the_memory_for_them() {
     let mut good = full(&fixture);
     let before = fixture.resident();
     let body = greedy(100, 1, 0);
-    // Nobody reads the answers: what was built for them stays with the broker.
+    // The clients never read the responses, so the broker has to hold them in memory.
     let asking: Vec<Wire> = (0..100)
         .map(|_| {
             let mut wire = fixture.connect();
@@ -69,7 +69,7 @@ fn s21_many_greedy_fetches_at_once_stay_within_the_memory_for_them() {
     while began.elapsed() < Duration::from_secs(2) {
         good.ping().unwrap();
     }
-    // Two shards with 64 MiB each, and as much again for sockets and what is read ahead.
+    // Allow 64 MiB for each of the two shards, and the same again for sockets and read-ahead.
     let grown = fixture.resident().saturating_sub(before);
     assert!(grown < 256 << 20, "grew by {grown} bytes");
     drop(asking);
@@ -79,8 +79,8 @@ fn s21_many_greedy_fetches_at_once_stay_within_the_memory_for_them() {
 #[test]
 fn s21_waiting_fetches_are_bounded_and_woken() {
     let fixture = Fixture::start("s21-wait");
-    let mut wire = fixture.topic("news", &[]);
-    let body = Bytes::default().i32(-1).i32(30_000).i32(1).i32(1 << 20).i8(0).i32(1).text("news");
+    let mut wire = fixture.topic("events", &[]);
+    let body = Bytes::default().i32(-1).i32(30_000).i32(1).i32(1 << 20).i8(0).i32(1).text("events");
     let body = body.i32(1).i32(0).i64(0).i32(1 << 20);
     let mut waiting: Vec<Wire> = (0..200)
         .map(|_| {
@@ -89,7 +89,7 @@ fn s21_waiting_fetches_are_bounded_and_woken() {
             wire
         })
         .collect();
-    let (code, _) = wire.produce("news", 0, &batch(&[record(0, b"k", b"v")], now_ms())).unwrap();
+    let (code, _) = wire.produce("events", 0, &batch(&[record(0, b"k", b"v")], now_ms())).unwrap();
     assert_eq!(code, 0);
     let began = Instant::now();
     for wire in &mut waiting {
@@ -106,7 +106,8 @@ fn a_fetch_ends_when_its_client_has_gone() {
     }
     let fixture = Fixture::start_with("fetch-gone", "[limits]\nwaiting-fetches-max = 100\n");
     let mut wire = fixture.connect();
-    // Partitions on either shard: some of the fetches wait for both, some for the other one only.
+    // Partitions on both shards, so that some fetches wait on both and some only on the other
+    // shard.
     assert_eq!(wire.create_topic("quiet", 4, &[]).unwrap(), 0);
     let fetch = |partitions: &[i32]| {
         let body = Bytes::default().i32(-1).i32(300_000).i32(1).i32(1 << 20).i8(0).i32(1);
@@ -115,7 +116,7 @@ fn a_fetch_ends_when_its_client_has_gone() {
         partitions.iter().fold(body, |body, one| body.i32(*one).i64(0).i32(1 << 20))
     };
     let waiting = || {
-        ["corelog_waiting_fetches", "corelog_waiting_fetches_of_other_shards"]
+        ["corelog_waiting_fetches", "corelog_waiting_cross_shard_fetches"]
             .map(|name| fixture.plan.metric(name).unwrap() as usize)
     };
     let until = |what: &str, is_so: &dyn Fn([usize; 2]) -> bool| {
@@ -131,7 +132,7 @@ fn a_fetch_ends_when_its_client_has_gone() {
                 let wanted = if number % 2 == 0 { vec![number % 4] } else { vec![0, 1, 2, 3] };
                 client.send(&request(FETCH, 4, 9, &fetch(&wanted).0)).unwrap();
                 if round == 1 {
-                    // What comes behind it waits for its turn, and does not hide that the client goes.
+                    // A request queued behind the fetch must not hide the disconnect.
                     client.send(&request(FETCH, 4, 10, &fetch(&[0]).0)).unwrap();
                 }
                 client
@@ -139,9 +140,9 @@ fn a_fetch_ends_when_its_client_has_gone() {
             .collect();
         until("all wait", &|[all, away]| all == 60 && away > 0);
         drop(clients);
-        until("nobody waits", &|counts| counts == [0, 0]);
+        until("no fetch waits", &|counts| counts == [0, 0]);
     }
-    // Who only says that no more requests will come gets the answer at once.
+    // A client that only half-closes its connection gets its response immediately.
     let mut half = fixture.connect();
     half.send(&request(FETCH, 4, 11, &fetch(&[0]).0)).unwrap();
     until("it waits", &|[all, _]| all == 1);

@@ -1,5 +1,5 @@
-//! A topic that comes into being because somebody uses it is in the very answer that it was asked for in, whichever broker
-//! of a cluster is asked (`docs/decisions/0004-topics-on-first-use.md`).
+//! An auto-created topic is included in the very Metadata response that triggers its creation, on
+//! any broker of the cluster (`docs/decisions/0004-topics-on-first-use.md`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
 fn the_first_answer_names_the_leaders_and_they_take_records() {
-    // Apache Kafka says at first that there is no such topic.
+    // Apache Kafka first responds that the topic does not exist.
     if is_foreign() {
         return;
     }
@@ -69,7 +69,8 @@ fn the_first_answer_names_the_leaders_and_they_take_records() {
                 let told = answer.read::<ProduceResponse<'_>>();
                 match told.responses[0].partition_responses[0].error_code {
                     ErrorCode::None => break,
-                    // It hears of the topic some milliseconds later than the broker that was asked.
+                    // The leader receives the topic's metadata a few milliseconds after the queried
+                    // broker.
                     ErrorCode::UnknownTopicOrPartition if begun.elapsed() < HEARD_WITHIN => {}
                     code => panic!("{name}-{index} at {}: {code}", partition.leader_id),
                 }

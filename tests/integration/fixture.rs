@@ -1,4 +1,4 @@
-//! One broker for one test: its directory, its log, its memory, and the checks that end every test.
+//! A per-test broker with its directory, log and memory usage, and the checks that end every test.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,47 +11,48 @@ use tests::place;
 use tests::seeded::Seeded;
 use tests::wire::Wire;
 
-/// What no attack may make the broker's memory grow by, bytes.
+/// Maximum growth of the broker's resident memory under any attack, in bytes.
 pub(crate) const GROWTH_MAX: u64 = 64 << 20;
 
-/// How long it may take until something is in the log.
+/// Maximum time to wait for a log message.
 const LOGGED_WITHIN: Duration = Duration::from_secs(20);
 
-/// A running broker and what belongs to it.
+/// A broker process with its launch plan and scratch directory.
 pub(crate) struct Fixture {
     pub(crate) plan: Plan,
     pub(crate) dir: PathBuf,
     broker: Option<Broker>,
 }
 
-/// The broker that `BROKER` names.
+/// Returns the broker kind selected by `BROKER`.
 pub(crate) fn kind() -> Kind {
     let name = std::env::var("BROKER").unwrap_or_else(|_unset| "corelog".into());
     Kind::from_name(&name).expect("BROKER names a broker")
 }
 
-/// Whether a test that is about Corelog alone must be passed over.
+/// Returns whether the tests run against Apache Kafka, in which case Corelog-specific tests are
+/// skipped.
 pub(crate) fn is_foreign() -> bool {
     kind() != Kind::Corelog
 }
 
 impl Fixture {
-    /// A broker with two shards and everything else at its default.
+    /// Starts a broker with two shards and otherwise default settings.
     pub(crate) fn start(name: &str) -> Self {
         Self::start_with(name, "")
     }
 
-    /// A broker with a configuration file.
+    /// Starts a broker with the given configuration file contents.
     pub(crate) fn start_with(name: &str, config: &str) -> Self {
         let mut fixture = Self::prepare(name, config);
         fixture.launch();
         fixture
     }
 
-    /// All but the running broker.
+    /// Sets up the directory and configuration without starting the broker.
     pub(crate) fn prepare(name: &str, config: &str) -> Self {
         let dir = place::scratch(name).expect("scratch space");
-        // Tests run at the same time; each looks for its ports somewhere else.
+        // Tests run concurrently, so seed each one's port search differently.
         let place = name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) + u64::from(byte));
         let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ place);
         let mut plan = Plan::new(kind(), &dir.join("broker"), &mut seeded).expect("free ports");
@@ -66,12 +67,12 @@ impl Fixture {
         Self { plan, dir, broker: None }
     }
 
-    /// Starts the broker, again or for the first time.
+    /// Starts or restarts the broker.
     pub(crate) fn launch(&mut self) {
         self.broker = Some(Broker::start(&self.plan).expect("a broker that starts"));
     }
 
-    /// Ends the broker at once.
+    /// Kills the broker with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.broker.take().expect("a running broker").kill().expect("a broker that can be killed");
     }
@@ -80,19 +81,19 @@ impl Fixture {
         self.broker.as_mut().expect("a running broker")
     }
 
-    /// A new connection for Kafka clients.
+    /// Opens a connection to the Kafka listener.
     pub(crate) fn connect(&self) -> Wire {
         Wire::connect(self.plan.kafka).expect("a broker that accepts")
     }
 
-    /// A topic of one partition, ready to be written to.
+    /// Creates a topic with one partition and returns the connection.
     pub(crate) fn topic(&self, name: &str, settings: &[(&str, &str)]) -> Wire {
         let mut wire = self.connect();
-        assert_eq!(wire.create_topic(name, 1, settings).expect("an answer"), 0, "create {name}");
+        assert_eq!(wire.create_topic(name, 1, settings).expect("a response"), 0, "create {name}");
         wire
     }
 
-    /// The memory the broker holds, bytes.
+    /// Returns the broker's resident memory in bytes.
     pub(crate) fn resident(&mut self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.broker().pid()));
         let status = status.expect("a running broker");
@@ -101,12 +102,12 @@ impl Fixture {
         kib << 10
     }
 
-    /// What the broker has logged.
+    /// Returns the broker's log so far.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.plan.log).unwrap_or_default()
     }
 
-    /// Waits until it has logged this, in whatever letters; what is logged may come a moment later.
+    /// Waits until the log contains `hint`, ignoring case. Log lines may be written with a delay.
     pub(crate) fn await_log(&self, hint: &str) {
         let deadline = Instant::now() + LOGGED_WITHIN;
         while !self.log().to_lowercase().contains(&hint.to_lowercase()) {
@@ -115,7 +116,7 @@ impl Fixture {
         }
     }
 
-    /// The broker must still serve, must never have panicked, and must stop when asked.
+    /// Asserts that the broker still serves requests, never panicked, and stops cleanly.
     pub(crate) fn finish(mut self) {
         self.connect().ping().expect("a broker that still serves");
         let broker = self.broker.take().expect("a running broker");
@@ -126,7 +127,7 @@ impl Fixture {
         }
     }
 
-    /// As [`Fixture::finish`], for a test whose broker does not run any more.
+    /// Like [`Fixture::finish`], for a test whose broker is no longer running.
     pub(crate) fn leave(&mut self) {
         let log = self.log();
         assert!(!log.contains("panicked"), "it panicked:\n{log}");
@@ -140,7 +141,8 @@ pub(crate) fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).expect("a clock before the year 292 million")
 }
 
-/// One coordinator and so many small brokers with this configuration; none where another broker is tested.
+/// Starts one coordinator and `brokers` small brokers with this configuration. Returns `None` when
+/// testing Apache Kafka.
 pub(crate) fn start_cluster(name: &str, brokers: u8, config: &str) -> Option<Cluster> {
     if is_foreign() {
         return None;
@@ -156,7 +158,7 @@ pub(crate) fn start_cluster(name: &str, brokers: u8, config: &str) -> Option<Clu
     Some(Cluster::start(&dir, shape, &mut seeded).unwrap())
 }
 
-/// All members must stop when they are asked to.
+/// Asserts that all nodes stop cleanly, then removes the cluster's directory.
 pub(crate) fn end_cluster(mut cluster: Cluster) {
     for member in cluster.brokers.iter_mut().rev().chain(&mut cluster.coordinators) {
         member.stop().unwrap();

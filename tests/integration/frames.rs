@@ -1,4 +1,4 @@
-//! Rows S1 to S4, S8, S9 and S22: frames, headers and bodies that no honest client sends.
+//! Cases S1 to S4, S8, S9 and S22: malformed or abusive frames, headers and bodies.
 
 use std::io::{ErrorKind, Write};
 use std::thread;
@@ -28,7 +28,7 @@ fn s1_lengths_that_cannot_be_close_the_connection_and_cost_nothing() {
     for (name, length) in rows {
         for _ in 0..100 {
             let mut wire = fixture.connect();
-            // What follows a length that is short enough belongs to the frame.
+            // Include a body, so that the frame with length 3 is complete.
             wire.send(&[&length[..], &[0; 3]].concat()).unwrap();
             assert!(wire.is_closed_within(SOON).unwrap(), "{name} was not closed");
         }
@@ -53,7 +53,7 @@ fn s1_an_honest_length_reserves_nothing_before_its_bytes_arrive() {
         wire.send(&[0, 0, 0, 7, 0, 0, 0, 1]).unwrap();
         waiting.push(wire);
     }
-    // The broker is at it: a request after the others has been answered.
+    // Once a later request has completed, the broker has also processed the earlier connections.
     fixture.connect().ping().unwrap();
     let grown = fixture.resident().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "grew by {grown} bytes");
@@ -94,16 +94,16 @@ fn s3_a_body_that_drips_is_cut_off_and_others_are_served() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(3) {
         for wire in &mut drips {
-            // Some are closed by now.
+            // Some connections are already closed.
             let _sent = wire.stream.write(&[0]);
         }
         let asked = Instant::now();
         good.ping().unwrap();
-        assert!(asked.elapsed() < Duration::from_secs(1), "an honest client waited");
+        assert!(asked.elapsed() < Duration::from_secs(1), "a well-behaved client was delayed");
         thread::sleep(Duration::from_millis(100));
     }
     for wire in &mut drips {
-        assert!(wire.is_closed_within(SOON).unwrap(), "a dripping connection was kept");
+        assert!(wire.is_closed_within(SOON).unwrap(), "a slow connection was not closed");
     }
     fixture.finish();
 }
@@ -138,7 +138,8 @@ fn s8_a_version_of_api_versions_that_is_unknown_is_answered_and_the_connection_k
         let mut answer = wire.answer().unwrap();
         assert_eq!(answer.i32().unwrap(), 40);
         assert_eq!(answer.i16().unwrap(), 35, "version {version}");
-        // The body is of version 0: a count, then triples, ours among them.
+        // The body uses version 0: a count, then (key, min, max) triples, including one for
+        // ApiVersions.
         let count = answer.i32().unwrap();
         let found = (0..count)
             .any(|_| answer.i16().unwrap() == 18 && answer.i16().is_ok() | answer.i16().is_ok());
@@ -191,11 +192,11 @@ fn s8_every_version_that_is_advertised_is_answered() {
             asked += 1;
         }
     }
-    assert!(asked > 20, "only {asked} versions were asked for");
+    assert!(asked > 20, "only {asked} versions were tested");
     fixture.finish();
 }
 
-/// An honest request in the rigid versions of an API.
+/// Builds a valid request body for a non-flexible version of an API.
 fn body_of(api: i16, version: i16) -> Option<Bytes> {
     let body = Bytes::default();
     match (api, version) {
@@ -296,7 +297,7 @@ fn s9_counts_that_the_frame_cannot_hold_are_refused_before_memory_is_reserved() 
         for _ in 0..20 {
             let mut wire = fixture.connect();
             wire.send(&request(api, version, 1, &body.0)).unwrap();
-            // Either the connection ends or the request is answered with an error; it never hangs.
+            // The broker must close the connection or respond with an error; it must never hang.
             let answered: std::io::Result<Answer> = wire.answer();
             if let Err(error) = answered {
                 let ended = matches!(
@@ -324,7 +325,7 @@ fn s22_who_does_not_read_is_not_read_from() {
     greedy.stream.set_write_timeout(Some(Duration::from_secs(3))).unwrap();
     let every_topic = request(METADATA, 4, 1, &Bytes::default().i32(-1).i8(0).0);
     let burst = every_topic.repeat(1_000);
-    // Sockets hold some megabytes; then the broker must stop taking more.
+    // Socket buffers absorb a few megabytes; after that the broker must stop reading.
     let mut stopped = false;
     for _ in 0..20_000 {
         if greedy.stream.write(&burst).is_err() {
@@ -332,7 +333,7 @@ fn s22_who_does_not_read_is_not_read_from() {
             break;
         }
     }
-    assert!(stopped, "the broker took everything and owes all the answers");
+    assert!(stopped, "the broker kept reading requests without backpressure");
     let grown = fixture.resident().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "grew by {grown} bytes");
     good.ping().unwrap();

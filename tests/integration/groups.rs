@@ -1,4 +1,5 @@
-//! Groups form, share out, commit, and outlive a kill, through raw sockets; what is wrong is said in Kafka's codes.
+//! Tests classic groups over raw sockets: joining, assignment, commits, recovery after a kill, and
+//! error codes.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ use member::{
 pub(crate) mod member;
 mod moments;
 
-/// No waiting for more members, and short sessions.
+/// No initial rebalance delay, and short sessions allowed.
 const AT_ONCE: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n\
                        \"group.min.session.timeout.ms\" = 100\n";
 const OFFSETS: &str = "__consumer_offsets";
@@ -55,7 +56,7 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
     let mut two = Member::new(&server, "g");
     one.settle_alone();
     let first = one.generation;
-    // A second member calls the first to join anew.
+    // A second member triggers a rebalance, so the first must rejoin.
     let asked_two = two.ask_to_join();
     while one.heartbeat() == ErrorCode::None {
         std::thread::yield_now();
@@ -105,14 +106,14 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
         (code, (offset, text))
     });
     assert_eq!(found, (17, "mine".to_owned()));
-    // The members go on in their generation, and have their shares.
+    // The members keep their generation and assignments.
     for member in [&mut one, &mut two] {
         member.client = server.connect();
         assert_eq!(member.heartbeat(), ErrorCode::None);
     }
     let asked = two.ask_to_sync(&[]);
     assert_eq!(two.share(asked), Ok("p1".to_owned()));
-    // They leave, and the group can be forgotten.
+    // After the members leave, the group can be deleted.
     assert_eq!(delete(&mut client, "g"), ErrorCode::NonEmptyGroup);
     let members =
         [&one.id, &two.id].map(|id| MemberIdentity { member_id: id, ..MemberIdentity::default() });
@@ -126,7 +127,7 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
     let codes: Vec<_> = told.members.iter().map(|member| member.error_code).collect();
     assert_eq!((told.error_code, codes), (ErrorCode::None, vec![ErrorCode::None; 2]));
     assert_eq!(describe(&mut client, 6, "g").1, "Empty");
-    // A record of the emptied group may still be on its way; then it counts as busy.
+    // The group counts as non-empty while the record of its last change is still being written.
     while delete(&mut client, "g") == ErrorCode::NonEmptyGroup {
         std::thread::yield_now();
     }
@@ -139,7 +140,7 @@ fn two_members_share_out_commit_and_outlive_a_kill() {
         let (code, offset, _) = fetch(&mut client, 7, "g", id, 0);
         (code, offset)
     });
-    assert_eq!(found, -1, "what was deleted has come back");
+    assert_eq!(found, -1, "a deleted offset reappeared");
 }
 
 #[test]
@@ -164,10 +165,11 @@ fn offsets_are_committed_and_fetched_in_every_version() {
                 let found = fetch(&mut client, fetched, group, id, *index);
                 assert_eq!(found, *told, "committed in {version}, fetched in {fetched}");
             }
-            // What was never committed is told as such, in a known group and in none.
+            // An offset that was never committed is returned as -1, whether or not the group
+            // exists.
             let none = (ErrorCode::None, -1, String::new());
             assert_eq!(fetch(&mut client, fetched, "g", id, 2), none);
-            assert_eq!(fetch(&mut client, fetched, "nobody", id, 2), none);
+            assert_eq!(fetch(&mut client, fetched, "unknown", id, 2), none);
         }
     }
     // All topics at once.
@@ -192,7 +194,7 @@ fn offsets_are_committed_and_fetched_in_every_version() {
         });
         assert_eq!(found, *told, "{group} after a kill");
     }
-    // Some offsets are forgotten on request, the rest with their topic.
+    // Offsets are removed by OffsetDelete, or when their topic is deleted.
     let partitions = [1, 9].map(|partition_index| OffsetDeleteRequestPartition { partition_index });
     let topic = OffsetDeleteRequestTopic { name: "t", partitions: partitions.to_vec() };
     let request = OffsetDeleteRequest { group_id: "h", topics: vec![topic] };
@@ -208,7 +210,7 @@ fn offsets_are_committed_and_fetched_in_every_version() {
     }
 }
 
-/// Commits need not be waited for; what is asked for behind them sees them.
+/// Commits may be pipelined, and a later fetch on the same connection sees them.
 #[test]
 fn commits_that_are_not_waited_for_keep_their_order() {
     let mut server = Server::start_with(&["--shards", "2"], AT_ONCE);
@@ -235,7 +237,7 @@ fn commits_that_are_not_waited_for_keep_their_order() {
     let code = |answer: crate::wire::Answer| {
         answer.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
     };
-    // Homes on both shards.
+    // Use several groups so that both shards act as group coordinator.
     for group in ["a", "b", "c", "d"] {
         assert_eq!(find(&mut client, 3, group).0, ErrorCode::None);
         let asked: Vec<_> = (1..=300)
@@ -254,7 +256,7 @@ fn commits_that_are_not_waited_for_keep_their_order() {
         let told = told.read::<OffsetFetchResponse<'_>>();
         assert_eq!(told.topics[0].partitions[0].committed_offset, 300, "{group}");
     }
-    // A member commits and leaves in one breath.
+    // A member pipelines a commit and a LeaveGroup request.
     let mut member = Member::new(&server, "e");
     assert_eq!(find(&mut member.client, 3, "e").0, ErrorCode::None);
     member.settle_alone();
@@ -291,7 +293,7 @@ fn the_topic_of_offsets_is_real_and_the_brokers_own() {
     let (_, partitions, is_internal) = look_up(&mut client, OFFSETS);
     assert_eq!((partitions, is_internal), (50, true));
     assert_eq!(commit(&mut client, 8, "lag", TopicId::ZERO, (0, 258, "m")), ErrorCode::None);
-    // A tool that knows nothing of us finds the record where Kafka would have put it.
+    // The record has Kafka's format and partition, so that third-party tools can read it.
     let home = i32::try_from(home_of("lag", 50)).unwrap();
     let mut raw = Raw::connect(server.plan.kafka).unwrap();
     let (code, _, bytes) = raw.fetch(OFFSETS, home, 0).unwrap();
@@ -304,7 +306,7 @@ fn the_topic_of_offsets_is_real_and_the_brokers_own() {
     let value = record.value.unwrap();
     assert_eq!(value[..17], *b"\0\x03\0\0\0\0\0\0\x01\x02\xff\xff\xff\xff\0\x01m");
     assert_eq!(value.len(), 17 + 8);
-    // Nobody else writes to it or trims it, and it neither goes nor grows.
+    // Clients cannot produce to the topic, delete its records, delete it, or add partitions.
     let (code, _) = raw.produce(OFFSETS, home, &crate::wire::batch(&[1])).unwrap();
     assert_eq!(code, i64::from(ErrorCode::InvalidTopicException.code()));
     let partitions = vec![DeleteRecordsPartition { partition_index: home, offset: 1 }];
@@ -327,7 +329,7 @@ fn the_topic_of_offsets_is_real_and_the_brokers_own() {
 fn what_members_do_wrong_is_said_in_kafkas_codes() {
     let server = Server::start_with(&[], AT_ONCE);
     let mut client = server.connect();
-    // Before anybody has looked for a home there is none.
+    // No broker is the group coordinator until the first FindCoordinator request.
     assert_eq!(heartbeat(&mut client, "g", "m", 1), ErrorCode::NotCoordinator);
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     assert_eq!(find(&mut client, 6, "g").0, ErrorCode::None);
@@ -382,13 +384,13 @@ fn what_members_do_wrong_is_said_in_kafkas_codes() {
     for (request, code) in cases {
         assert_eq!(join(&mut client, &request), code, "{request:?}");
     }
-    // However long a client's name is, its id fits.
+    // The generated member id is truncated, however long the instance id is.
     let name = "i".repeat(32_767);
     let request = JoinGroupRequest { group_instance_id: Some(&name), ..wanted("long", "") };
     let answer = client.ask(Api::JoinGroup, NEWEST_JOIN, &request);
     let told = answer.read::<JoinGroupResponse<'_>>();
     assert_eq!((told.error_code, told.member_id.len()), (ErrorCode::None, 200 + 1 + 36));
-    // A member id that nobody has, in each version of leaving.
+    // An unknown member id, in every version of LeaveGroup.
     for version in Api::LeaveGroup.served() {
         let many = version >= 3;
         let stranger = MemberIdentity { member_id: "m", ..MemberIdentity::default() };
@@ -402,19 +404,20 @@ fn what_members_do_wrong_is_said_in_kafkas_codes() {
         let code = told.members.first().map_or(told.error_code, |member| member.error_code);
         assert_eq!(code, ErrorCode::UnknownMemberId, "version {version}");
     }
-    // Groups that are not there.
+    // Groups that do not exist.
     assert_eq!(describe(&mut client, 5, "unknown").0, ErrorCode::None);
     assert_eq!(describe(&mut client, 5, "unknown").1, "Dead");
     assert_eq!(describe(&mut client, 6, "unknown").0, ErrorCode::GroupIdNotFound);
     assert_eq!(delete(&mut client, "unknown"), ErrorCode::GroupIdNotFound);
     assert_eq!(delete(&mut client, "g"), ErrorCode::NonEmptyGroup);
-    // A group without a name has no members, but it may have offsets, so it can be looked at and deleted.
+    // The empty group id cannot have members but may have offsets, so it can be described and
+    // deleted.
     assert_eq!(delete(&mut client, ""), ErrorCode::GroupIdNotFound);
     assert_eq!(describe(&mut client, 5, "").1, "Dead");
     assert_eq!(commit(&mut client, 8, "", TopicId::ZERO, (0, 1, "")), ErrorCode::None);
     assert_eq!(describe(&mut client, 5, "").1, "Empty");
     assert_eq!(delete(&mut client, ""), ErrorCode::None);
-    // Offsets that cannot be.
+    // Invalid offset commits and deletions.
     let unknown = commit(&mut client, 8, "free", TopicId::ZERO, (7, 1, ""));
     assert_eq!(unknown, ErrorCode::UnknownTopicOrPartition);
     let unknown = commit(&mut client, 10, "free", TopicId::new([7; 16]), (0, 1, ""));
@@ -439,7 +442,7 @@ fn what_members_do_wrong_is_said_in_kafkas_codes() {
     assert_eq!(told.coordinators[0].error_code, ErrorCode::InvalidRequest);
 }
 
-/// Row S18: groups and members cannot be made without end, and what nobody uses is collected.
+/// Case S18: the numbers of groups and members are limited.
 #[test]
 fn s18_groups_and_members_are_limited() {
     let limits = format!("{AT_ONCE}\"group.max.size\" = 2\n[limits]\ngroups-max = 20\n");
@@ -450,7 +453,7 @@ fn s18_groups_and_members_are_limited() {
         let answer = client.ask(Api::JoinGroup, version, request);
         answer.read::<JoinGroupResponse<'_>>().error_code
     };
-    // An id is given before a member counts, and not more often than there may be members.
+    // Pending member ids count against the group's maximum size.
     let codes = [0; 3].map(|_| join(&mut client, 4, &wanted("g", "")));
     let required = ErrorCode::MemberIdRequired;
     assert_eq!(codes, [required, required, ErrorCode::GroupMaxSizeReached]);
@@ -469,14 +472,14 @@ fn s18_groups_and_members_are_limited() {
     let protocols = vec![JoinGroupRequestProtocol { name: "range", metadata: &metadata }];
     let code = join(&mut client, 9, &JoinGroupRequest { protocols, ..wanted("g", "") });
     assert!(code == full || code == required, "{code:?}");
-    // A member that tells too much of itself.
+    // A member whose metadata is too large.
     let large = vec![0; 513 * 1024];
     let protocols = vec![JoinGroupRequestProtocol { name: "range", metadata: &large }];
     let request = JoinGroupRequest { protocols, ..wanted("g", "") };
     assert_eq!(join(&mut client, 9, &request), ErrorCode::InvalidRequest);
 }
 
-/// Row S19: what goes with an offset is limited.
+/// Case S19: the size of an offset's metadata is limited.
 #[test]
 fn s19_the_text_of_an_offset_is_limited() {
     let server = Server::start_with(&[], AT_ONCE);
@@ -489,7 +492,8 @@ fn s19_the_text_of_an_offset_is_limited() {
     }
 }
 
-/// A member that waits for others and goes away holds up neither its group nor the broker's stop.
+/// A member that disconnects during a pending join blocks neither its group nor the broker's
+/// shutdown.
 #[test]
 fn a_member_that_waits_and_goes_leaks_nothing() {
     let short = format!("{AT_ONCE}[limits]\nidle-ms = 60000\n");
@@ -503,19 +507,19 @@ fn a_member_that_waits_and_goes_leaks_nothing() {
         let asked = client.send(Api::JoinGroup, 3, &request);
         (client, asked)
     };
-    // The first has its generation and falls silent; the second waits for it, and goes.
+    // The first member joins and goes silent. The second waits for it to rejoin, then disconnects.
     let (mut one, asked) = join("", 500);
     let answer = one.receive(asked);
     let first = answer.read::<JoinGroupResponse<'_>>().member_id.to_owned();
     let (two, _asked) = join("", 500);
     drop(two);
-    // When the first is dead the second is a member that never answers, and is dead as well soon after.
+    // Once the first member expires, the second is a member that never syncs, and soon expires too.
     let (mut three, asked) = join("", 10_000);
     let answer = three.receive(asked);
     let told = answer.read::<JoinGroupResponse<'_>>();
     assert_eq!(told.error_code, ErrorCode::None);
     assert_ne!(told.member_id, first);
-    // One more waits while the broker stops; the stop does not wait for it.
+    // Shutdown must not wait for a pending join.
     let (_four, _asked) = join("", 10_000);
     assert!(fixture.broker().is_running());
     fixture.finish();

@@ -1,4 +1,4 @@
-//! What probes are told, alone and in a cluster that falls apart.
+//! Tests the health probes on a standalone broker and in a cluster that loses nodes.
 
 use std::process::Command;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn each_question_has_its_answer() {
     }
     assert!(fixture.plan.get("/health/other").unwrap().starts_with("HTTP/1.1 404 "));
 
-    // The same where there is no curl.
+    // `corelog health` does the same where curl is not installed.
     let ask = |admin: u16, question: &str| {
         let mut command = Command::new(place::corelog().unwrap());
         command.args(["health", question, "--admin", &format!("127.0.0.1:{admin}")]);
@@ -56,7 +56,7 @@ fn a_cluster_that_falls_apart_takes_brokers_out_of_service_and_kills_none() {
         broker.plan.await_readiness(true, PATIENCE).unwrap();
     }
 
-    // Nobody hears it any more.
+    // Kill all other nodes, leaving the first broker isolated.
     cluster.coordinators[0].kill().unwrap();
     cluster.brokers[1].kill().unwrap();
     let alone = cluster.brokers[0].plan.clone();

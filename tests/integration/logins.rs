@@ -1,4 +1,5 @@
-//! Who is not logged in is served nothing, and whoever was, only as long as his password counts (S6, S7, S27, S28).
+//! SASL authentication: nothing is served before it, and a session lasts only while its credentials
+//! are valid (S6, S7, S27, S28).
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -16,16 +17,16 @@ use crate::fixture::{Fixture, is_foreign};
 const SASL_HANDSHAKE: i16 = 17;
 const SASL_AUTHENTICATE: i16 = 36;
 const PASSWORD: &str = "open sesame";
-/// The highest key of any Kafka API, and some beyond.
+/// All Kafka API keys, plus some unassigned ones.
 const KEYS: std::ops::Range<i16> = 0..100;
 
-/// A broker with a listener where clients must log in, and that listener's port.
+/// Starts a broker with a SASL listener, and also returns that listener's port.
 fn start(name: &str, more: &str) -> (Fixture, u16) {
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | name.len() as u64);
     let port = place::free_port(&mut seeded).unwrap();
     let config = format!(
         "[users.alice]\npassword-file = \"alice.password\"\n\
-         [[listeners]]\nname = \"LOGINS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n\
+         [[listeners]]\nname = \"SASL\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n\
          mechanisms = [\"PLAIN\", \"SCRAM-SHA-256\"]\n{more}"
     );
     let mut fixture = Fixture::prepare(name, &config);
@@ -35,7 +36,7 @@ fn start(name: &str, more: &str) -> (Fixture, u16) {
     (fixture, port)
 }
 
-/// Names a mechanism; gives the error and the mechanisms that there are.
+/// Sends SaslHandshake. Returns the error code and the enabled mechanisms.
 pub(crate) fn choose(wire: &mut Wire, mechanism: &str) -> (i64, Vec<String>) {
     let mut answer = wire.call(SASL_HANDSHAKE, 1, &Bytes::default().text(mechanism)).unwrap();
     let code = answer.i16().unwrap();
@@ -43,7 +44,8 @@ pub(crate) fn choose(wire: &mut Wire, mechanism: &str) -> (i64, Vec<String>) {
     (code, (0..count).filter_map(|_| answer.text().unwrap()).collect())
 }
 
-/// One message of a login; gives the error, the answer and how long the login holds.
+/// Sends SaslAuthenticate. Returns the error code, the server's message and the session lifetime in
+/// milliseconds.
 pub(crate) fn say(wire: &mut Wire, message: &[u8]) -> (i64, Vec<u8>, i64) {
     let mut answer = wire.call(SASL_AUTHENTICATE, 1, &Bytes::default().block(message)).unwrap();
     let (code, _) = (answer.i16().unwrap(), answer.text().unwrap());
@@ -86,8 +88,9 @@ fn s7_nothing_is_served_before_the_login() {
             assert!(wire.call(API_VERSIONS, 0, &Bytes::default()).is_err(), "key {key}");
         }
     }
-    // In versions that are served, it is the missing login that ends the connection, not the body.
-    let refused = || fixture.log().matches("a request before the login").count();
+    // With supported versions, the log shows that the connection is closed for lack of
+    // authentication, not for the invalid body.
+    let refused = || fixture.log().matches("a request before authentication").count();
     let is_free = |key: &i16| [API_VERSIONS, SASL_HANDSHAKE, SASL_AUTHENTICATE].contains(key);
     let apis: Vec<Api> = KEYS.filter(|key| !is_free(key)).filter_map(Api::new).collect();
     let expected = apis.len() + apis.iter().filter(|api| api.version(0).is_some()).count();
@@ -101,7 +104,7 @@ fn s7_nothing_is_served_before_the_login() {
         assert!(Instant::now() < deadline, "{} of {expected}", refused());
         std::thread::sleep(Duration::from_millis(20));
     }
-    // No request before a login is as large as one behind it may be.
+    // Unauthenticated connections have a lower request size limit.
     let mut wire = Wire::connect(port).unwrap();
     assert!(wire.call(API_VERSIONS, 0, &Bytes::default().raw(&vec![0; 64 << 10])).is_err());
     fixture.finish();
@@ -127,18 +130,18 @@ fn s6_wrong_passwords_take_longer_and_longer_and_tell_nothing() {
         assert!(wire.call(API_VERSIONS, 0, &Bytes::default()).is_err(), "it is closed");
         took
     };
-    for user in ["alice", "nobody"] {
+    for user in ["alice", "unknown"] {
         let delays = [fail(user), fail(user), fail(user)].map(|it| it.as_millis());
         let least = [100, 200, 400];
         assert!(delays.iter().zip(least).all(|(took, least)| *took >= least), "{delays:?}");
     }
-    // The right one is taken all the same, and no sooner than another guess is refused.
+    // The correct password is still accepted, but with the same delay as another failure.
     let began = Instant::now();
     let mut wire = log_in(port);
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
     wire.ping().unwrap();
     let log = fixture.log();
-    assert!(log.contains("a login has failed"), "{log}");
+    assert!(log.contains("authentication failed"), "{log}");
     assert!(!log.contains("a guess") && !log.contains(PASSWORD), "a password is in the log");
     fixture.finish();
 }
@@ -182,15 +185,16 @@ fn s27_a_login_ends_with_its_time_or_its_password() {
     assert_eq!((code, lifetime), (0, 1500));
     wire.call(METADATA, 1, &metadata).unwrap();
 
-    // One connection logs in again when its time is over, as the first thing it does; the other does not.
+    // After the session expires, one connection reauthenticates with its first request; the other
+    // does not.
     let mut other = log_in(port);
     std::thread::sleep(Duration::from_millis(1600));
     assert_eq!(choose(&mut wire, "PLAIN").0, 0);
     assert_eq!(say(&mut wire, &plain("alice", PASSWORD)).0, 0);
     wire.call(METADATA, 1, &metadata).unwrap();
-    assert!(other.call(METADATA, 1, &metadata).is_err(), "its time is over");
+    assert!(other.call(METADATA, 1, &metadata).is_err(), "the session has expired");
 
-    // Nobody becomes another user on the way, nor logs in by something else.
+    // Reauthentication cannot change the user or the mechanism.
     let mut wire = log_in(port);
     assert_eq!(choose(&mut wire, "SCRAM-SHA-256").0, 34);
     let mut wire = log_in(port);
@@ -198,7 +202,7 @@ fn s27_a_login_ends_with_its_time_or_its_password() {
     assert_eq!(say(&mut wire, &plain("bob", PASSWORD)).0, 58);
     let mut wire = Wire::connect(port).unwrap();
     choose(&mut wire, "PLAIN");
-    assert_eq!(say(&mut wire, &plain("bob", PASSWORD)).0, 0, "though he can log in by himself");
+    assert_eq!(say(&mut wire, &plain("bob", PASSWORD)).0, 0, "bob can authenticate on a new connection");
     fixture.finish();
 }
 
@@ -221,18 +225,18 @@ fn s27_connections_of_a_removed_user_end() {
         .output()
         .unwrap();
     assert!(removed.status.success(), "{removed:?}");
-    assert_eq!(say(&mut halfway, proof.as_bytes()).0, 58, "nor is a login finished");
+    assert_eq!(say(&mut halfway, proof.as_bytes()).0, 58, "a SCRAM exchange in progress must fail too");
     let deadline = Instant::now() + Duration::from_secs(3);
     while wire.ping().is_ok() {
-        assert!(Instant::now() < deadline, "it still serves a user who is gone");
+        assert!(Instant::now() < deadline, "the broker still serves a removed user");
         std::thread::sleep(Duration::from_millis(50));
     }
-    // The file still names her.
+    // The configuration file still lists the user.
     fixture.kill();
     fixture.launch();
     let mut wire = Wire::connect(port).unwrap();
     choose(&mut wire, "PLAIN");
-    assert_eq!(say(&mut wire, &plain("alice", PASSWORD)).0, 58, "a restart has brought her back");
+    assert_eq!(say(&mut wire, &plain("alice", PASSWORD)).0, 58, "a restart restored the removed user");
     fixture.finish();
 }
 
@@ -249,7 +253,7 @@ fn s7_behind_the_older_handshake_a_request_is_no_login() {
     let mut wire = Wire::connect(port).unwrap();
     assert_eq!(choose_bare(&mut wire), 0);
     assert!(wire.call(METADATA, 1, &Bytes::default().i32(0)).is_err());
-    assert_eq!(choose_bare(&mut log_in(port)), 35, "nobody logs in again that way");
+    assert_eq!(choose_bare(&mut log_in(port)), 35, "a version 0 handshake cannot reauthenticate");
     fixture.finish();
 }
 
@@ -273,14 +277,15 @@ fn a_client_that_need_not_log_in_is_told_so() {
     if is_foreign() {
         return;
     }
-    let fixture = Fixture::start("no-logins");
+    let fixture = Fixture::start("no-sasl");
     let mut wire = fixture.connect();
     assert_eq!(choose(&mut wire, "PLAIN"), (34, Vec::new()));
     wire.ping().unwrap();
     fixture.finish();
 }
 
-/// How long clients go on in the next test, and how often they log in: for minutes with `CORELOG_LONG`.
+/// Returns the duration of the next test and its reauthentication interval. `CORELOG_LONG` extends
+/// it to minutes.
 fn endurance() -> (Duration, Duration) {
     match std::env::var_os("CORELOG_LONG") {
         Some(_) => (Duration::from_secs(300), Duration::from_secs(5)),
@@ -305,7 +310,7 @@ fn s27_no_answer_is_lost_or_swapped_while_clients_log_in_again() {
     let began = Instant::now();
     let mut logged_in = began;
     while began.elapsed() < lasts {
-        // All of it is sent before anything is read.
+        // Send all requests before reading any response.
         let (mut sent, mut expected) = (Vec::new(), Vec::new());
         let mut say = |api, body: &Bytes| {
             correlation += 1;
@@ -324,10 +329,10 @@ fn s27_no_answer_is_lost_or_swapped_while_clients_log_in_again() {
             let mut answer = wire.answer().unwrap();
             assert_eq!(answer.i32().unwrap(), i64::from(correlation), "in the order of requests");
             if api != PRODUCE {
-                assert_eq!(answer.i16().unwrap(), 0, "another login");
+                assert_eq!(answer.i16().unwrap(), 0, "reauthentication");
                 continue;
             }
-            // One topic and its name, one partition and its number.
+            // Skip the topic count, topic name, partition count and partition index.
             answer.i32().unwrap();
             answer.text().unwrap();
             answer.i32().unwrap();
@@ -336,7 +341,7 @@ fn s27_no_answer_is_lost_or_swapped_while_clients_log_in_again() {
             next += 1;
         }
     }
-    println!("{next} records, {logins} logins between them");
-    assert!(logins >= 3, "only {logins} logins");
+    println!("{next} records, {logins} reauthentications between them");
+    assert!(logins >= 3, "only {logins} reauthentications");
     fixture.finish();
 }

@@ -1,4 +1,4 @@
-//! Offsets by time and position, epochs, trimmed records, producer ids.
+//! Tests offset lookup by timestamp and position, leader epochs, record deletion and producer ids.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ fn send(client: &mut Client, topic: &str, records: &[u8]) {
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);
 }
 
-/// The code, offset, timestamp and epoch that answer one timestamp.
+/// Sends ListOffsets for one timestamp. Returns the error code, offset, timestamp and leader epoch.
 fn offset(
     client: &mut Client,
     version: i16,

@@ -1,8 +1,8 @@
-//! Real brokers on real sockets, and what strangers and bad days do to them.
+//! Integration tests with real broker processes and sockets, including hostile clients and faults.
 //!
-//! Each row of the table of limits has its test here, named by the row. `BROKER=kafka` runs those that
-//! are about the protocol against Apache Kafka.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "helpers of tests fail as tests do")]
+//! Each row of the table of limits has a test here, prefixed with the row's id (such as `s21`).
+//! `BROKER=kafka` runs the protocol tests against Apache Kafka.
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print like tests")]
 
 mod acks_zero;
 mod admin;

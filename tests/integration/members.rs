@@ -1,4 +1,5 @@
-//! The members of a cluster know each other by certificates, and nobody else is taken for one (S25).
+//! Cluster nodes authenticate each other with certificates, and no other peer is accepted as a node
+//! (S25).
 
 use std::path::Path;
 use std::process::Command;
@@ -20,7 +21,7 @@ use tests::wire::Wire;
 use crate::fixture::is_foreign;
 use crate::rights::members::Peer;
 
-/// Runs a command of ours; gives whether it succeeds, and what it says.
+/// Runs `corelog`. Returns whether it succeeded, and its stdout and stderr.
 fn corelog(arguments: &[&str], dir: &Path) -> (bool, String) {
     let mut command = Command::new(place::corelog().unwrap().canonicalize().unwrap());
     let output = command.args(arguments).current_dir(dir).output().unwrap();
@@ -28,7 +29,7 @@ fn corelog(arguments: &[&str], dir: &Path) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&said).into_owned())
 }
 
-/// With the certificate of broker 1, at a coordinator and at another broker.
+/// Uses broker 1's certificate to impersonate other nodes towards a coordinator and another broker.
 fn speak_as_others(dir: &Path, coordinator: u16, broker: u16) {
     let file = |name: &str| dir.join("members").join(name);
     let own = Certificate { certificate: file("broker-1.pem"), key: file("broker-1.key") };
@@ -42,7 +43,7 @@ fn speak_as_others(dir: &Path, coordinator: u16, broker: u16) {
             refusal.is_some_and(|it| it.code == ErrorCode::ClusterAuthorizationFailed)
         };
     for (id, is_another) in [(1, false), (2, true)] {
-        // Of a registration that is long over: it changes nothing.
+        // An outdated broker epoch, so that the request has no effect.
         let beat = Heartbeat { broker: id, epoch: -2, version: 0, leaving: false };
         assert_eq!(is_refused(coordinator, &[], &|it| beat.encode(2, it)), is_another);
         let mut command = Vec::new();
@@ -65,7 +66,7 @@ fn speak_as_others(dir: &Path, coordinator: u16, broker: u16) {
     assert!(is_refused(coordinator, &[], &|it| greeting.encode(2, it)));
 }
 
-/// With the certificate of coordinator 2, at coordinator 1.
+/// Uses coordinator 2's certificate to claim coordinator 1's own disk id.
 fn name_the_disk_of_another(dir: &Path, coordinator: u16) {
     let file = |name: &str| dir.join("members").join(name);
     let own =
@@ -91,7 +92,7 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
         return;
     }
     let dir = place::scratch("members").unwrap();
-    // The last one is for any id.
+    // The last certificate is not bound to a node id.
     let (made, said) = corelog(
         &["cluster", "certificates", "coordinator-1", "coordinator-2", "broker-1", "b2"],
         &dir,
@@ -127,7 +128,7 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
     let running: Vec<Broker> =
         [&coordinator, &first, &second].map(|plan| Broker::start(plan).unwrap()).into();
     let bootstrap = first.bootstrap();
-    // Both brokers copy each other's partitions.
+    // Each broker replicates partitions from the other.
     let create = ["topic", "create", "both", "-p", "4", "-r", "2", "-s", "min.insync.replicas=2"];
     let (created, said) = corelog(&[&create[..], &["-b", &bootstrap]].concat(), &dir);
     assert!(created, "{said}");
@@ -137,7 +138,7 @@ fn s25_nobody_is_taken_for_a_member_without_a_certificate() {
         format!("echo hello | {} produce both -b {bootstrap}", place::corelog().unwrap().display());
     assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success());
 
-    // Neither the brokers nor the coordinator speak with somebody who cannot prove it.
+    // Brokers and the coordinator reject peers that have no certificate.
     let native = first.host.at(first.native).to_string();
     let ask = ["topic", "list", "--protocol", "native", "-b", &native];
     assert!(!corelog(&ask, &dir).0);

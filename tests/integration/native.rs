@@ -1,4 +1,4 @@
-//! Row S10: what arrives at the native listener and is no frame of ours.
+//! Case S10: malformed frames on the native listener.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::fixture::{Fixture, GROWTH_MAX, is_foreign};
 
 const SOON: Duration = Duration::from_secs(10);
 
-/// A prefix with a checksum that holds, and a header behind it.
+/// Builds a frame whose prefix has a valid checksum.
 fn frame(kind: u16, flags: u16, header: &[u8], payload: &[u8]) -> Vec<u8> {
     let length = 24 + header.len() + payload.len();
     let mut out = u32::try_from(length).unwrap().to_le_bytes().to_vec();
@@ -82,7 +82,7 @@ fn s10_headers_of_random_bytes_never_harm() {
     let kinds = [0, 1, 16, 32, 33, 34, 35, 36, 48, 49, 50, 51, 52, 200, 65_535];
     for _ in 0..300 {
         let words = 1 + seeded.below(40);
-        // Small numbers make offsets that stay inside.
+        // Small numbers yield offsets that stay inside the buffer.
         let small = seeded.chance(70);
         let header: Vec<u8> = (0..words * 2)
             .map(|_| if small { seeded.below(64) } else { seeded.bits() })
@@ -91,7 +91,7 @@ fn s10_headers_of_random_bytes_never_harm() {
         let kind = kinds[usize::try_from(seeded.below(kinds.len() as u64)).unwrap()];
         let mut wire = connect(&fixture);
         wire.send(&frame(kind, 0, &header, &[1; 16])).unwrap();
-        // An answer or the end: both are well, and neither may take the broker along.
+        // The broker may respond or close the connection, but must not crash.
         drop(wire);
     }
     fixture.connect().ping().unwrap();

@@ -1,4 +1,5 @@
-//! What clients are told while a broker is away for a moment, so that none of them makes more of it than it is.
+//! Checks what clients see while a broker is briefly unavailable, so that they do not treat the
+//! outage as fatal.
 
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -20,13 +21,14 @@ const NOT_ENOUGH_REPLICAS: i64 = 19;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i64 = 45;
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Two brokers, each in a rack that has its number, and a topic on both, of which both must have every record.
+/// Starts two brokers, each in a rack named after its id, and a topic with two replicas and
+/// `min.insync.replicas=2`.
 fn two(name: &str) -> Option<Cluster> {
     if is_foreign() {
         return None;
     }
     let dir = place::scratch(name).unwrap();
-    // Tests run at the same time; each looks for its ports somewhere else.
+    // Tests run concurrently, so seed each one's port search differently.
     let place = name.bytes().fold(0_u64, |sum, byte| sum * 31 + u64::from(byte));
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 ^ place);
     let arguments = ["--shards", "1", "--memory", "64MiB"].map(str::to_owned).to_vec();
@@ -45,13 +47,13 @@ fn two(name: &str) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The places of the leader and of the broker that follows.
+/// Returns the indices of the leader and the follower in `cluster.brokers`.
 fn places(cluster: &Cluster) -> (usize, usize) {
     let leader = cluster.layout().unwrap()[0].leader;
     if leader == i64::from(cluster.brokers[0].id) { (0, 1) } else { (1, 0) }
 }
 
-/// Kills the broker that follows, and waits until it is fenced; gives the place of the leader.
+/// Kills the follower and waits until it is fenced. Returns the leader's index.
 fn lose_the_follower(cluster: &mut Cluster) -> usize {
     let (lead, follow) = places(cluster);
     let leader = i64::from(cluster.brokers[lead].id);
@@ -66,7 +68,8 @@ fn finish(mut cluster: Cluster, lead: usize) {
     fs::remove_dir_all(&cluster.dir).unwrap();
 }
 
-/// franz-go fails its records when a connection ends in order before its first request was answered, but not when it is reset.
+/// franz-go fails its records if a connection is closed gracefully before the first response, but
+/// not if it is reset.
 #[test]
 fn a_broker_that_is_cut_off_or_stops_resets_new_connections() {
     let Some(mut cluster) = two("resets") else { return };
@@ -82,25 +85,25 @@ fn a_broker_that_is_cut_off_or_stops_resets_new_connections() {
     };
     let (mut used, mut unused) = (greeted(), greeted());
     assert_eq!(ask(&mut used), None);
-    // The coordinator first, or it would take the follower out of the in-sync set.
+    // Kill the coordinator first; otherwise it would remove the follower from the ISR.
     cluster.coordinators[0].kill().unwrap();
     cluster.brokers[follow].kill().unwrap();
     let mut ended = None;
-    crate::retention::until("it notices that it is alone", || {
+    crate::retention::until("the broker detects that it is isolated", || {
         ended = ask(&mut greeted());
         ended.is_some()
     });
     assert_eq!(ended, Some(ErrorKind::ConnectionReset));
     cluster.coordinators[0].start().unwrap();
-    crate::retention::until("it is heard again", || ask(&mut greeted()).is_none());
+    crate::retention::until("the broker serves again", || ask(&mut greeted()).is_none());
     finish(cluster, lead);
     let end = |wire: &mut Wire| wire.answer().err().map(|it| it.kind());
     assert_eq!(end(&mut unused), Some(ErrorKind::ConnectionReset));
     assert_eq!(end(&mut used), Some(ErrorKind::UnexpectedEof));
 }
 
-/// The brokers that clients are told of at each moment are those that Apache Kafka names: one that has stopped is missing
-/// until it serves again, one that was killed is named for some seconds more.
+/// Metadata lists the same brokers as Apache Kafka would: a stopped broker is omitted until it is
+/// ready again, and a killed broker stays listed for a few more seconds.
 #[test]
 fn a_stopped_broker_is_named_no_more_and_a_killed_one_for_a_while() {
     let Some(mut cluster) = two("listed") else { return };
@@ -126,17 +129,17 @@ fn a_stopped_broker_is_named_no_more_and_a_killed_one_for_a_while() {
     finish(cluster, lead);
 }
 
-/// A client that ends with its test, whatever becomes of that.
+/// A consumer process that is killed when the test ends, even on failure.
 struct Reader(Child);
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _killed = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
-/// sarama goes on asking the replica that it was sent to for as long as Metadata names that broker.
+/// sarama keeps fetching from its preferred read replica for as long as Metadata lists that broker.
 #[test]
 fn a_reader_goes_back_to_the_leader_when_its_nearest_replica_stops() {
     let program = place::tools().join("go/clients");
@@ -157,7 +160,7 @@ fn a_reader_goes_back_to_the_leader_when_its_nearest_replica_stops() {
         while wire.produce("t", 0, &batch(&[now_ms()])).unwrap().0 != 0 {}
         read.next().unwrap().unwrap()
     };
-    // Other brokers speak the native protocol: only the reader asks for anything by Kafka's.
+    // Replication uses the native protocol, so only the consumer sends Kafka fetch requests.
     while cluster.brokers[follow].plan.metric("corelog_fetch_requests_total").unwrap() < 1.0 {
         pass_on();
     }
@@ -169,11 +172,12 @@ fn a_reader_goes_back_to_the_leader_when_its_nearest_replica_stops() {
     finish(cluster, lead);
 }
 
-/// librdkafka answers OUT_OF_ORDER_SEQUENCE_NUMBER with a new producer epoch for all partitions, and then repeats what
-/// some of them have already. So nobody may hear it because of a batch that the broker itself refused for the moment.
+/// librdkafka reacts to OUT_OF_ORDER_SEQUENCE_NUMBER by bumping its producer epoch for all
+/// partitions, which duplicates records on some of them. The broker must therefore not return that
+/// error for a gap caused by its own retriable rejection.
 #[test]
 fn a_batch_behind_one_that_was_put_off_is_put_off_too() {
-    let Some(mut cluster) = two("put-off") else { return };
+    let Some(mut cluster) = two("retriable-rejection") else { return };
     let lead = lose_the_follower(&mut cluster);
     let mut wire = Wire::connect(cluster.brokers[lead].plan.kafka).unwrap();
     let producer = (ProducerId::new(4_000).unwrap(), ProducerEpoch::new(0).unwrap());
@@ -187,34 +191,36 @@ fn a_batch_behind_one_that_was_put_off_is_put_off_too() {
     while other.produce("t", 0, &batch(&[now_ms()])).unwrap().0 != 0 {
         assert!(Instant::now() < deadline, "the setting is not in force");
     }
-    // One replica is enough now, but what was sent before the producer heard of it waits for its turn.
+    // One replica is now enough, but a batch sent after the rejected one must wait until that one
+    // is retried.
     assert_eq!(send(1), NOT_ENOUGH_REPLICAS);
     assert_eq!([send(0), send(1)], [0, 0]);
 
-    // Of a producer that is not known nobody can say what is missing: the batch that comes again is the first.
+    // For an unknown producer the broker cannot detect a gap, so it takes the retried batch as the
+    // first.
     let stranger = (ProducerId::new(4_001).unwrap(), ProducerEpoch::new(0).unwrap());
     let mut send_other =
         |sequence| other.produce("t", 0, &idempotent(stranger, sequence, &[now_ms()])).unwrap().0;
     assert_eq!([send_other(7), send_other(8)], [NOT_ENOUGH_REPLICAS; 2]);
     assert_eq!([send_other(7), send_other(8)], [0, 0]);
 
-    // A producer that really lost something hears of it.
+    // A real gap in the sequence is eventually reported.
     let mut said = 0;
     while said != OUT_OF_ORDER_SEQUENCE_NUMBER {
-        assert!(Instant::now() < deadline, "a gap is answered with {said} for ever");
+        assert!(Instant::now() < deadline, "a sequence gap keeps returning error {said}");
         said = send(3);
     }
 
     finish(cluster, lead);
 }
 
-/// A producer tries for two minutes; whoever waits for it learns why after some seconds.
+/// A producer retries for two minutes, but must report the cause after a few seconds.
 #[test]
 fn a_producer_says_that_it_cannot_reach_the_leader() {
     if is_foreign() {
         return;
     }
-    // Nobody listens there.
+    // Advertise an address on which nothing listens.
     let fixture = Fixture::start_with("unreachable", "advertise = \"127.0.0.1:1\"\n");
     let mut command = Command::new(place::corelog().unwrap());
     command.args(["produce", "t", "--bootstrap", &fixture.plan.bootstrap()]);

@@ -1,4 +1,5 @@
-//! Idempotent producers that a partition does not know, or no longer: whatever made it forget them, they go on.
+//! Idempotent producers that a partition has no state for can continue producing, however the state
+//! was lost.
 
 use std::fs;
 use std::process::Command;
@@ -26,13 +27,13 @@ use crate::fixture::{Fixture, is_foreign, now_ms};
 use crate::wire::{Client, Server, idempotent};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Batches of producers that were not known.
+/// Metric that counts batches from unknown producers.
 const TRUSTED: &str = "corelog_unknown_producer_batches_total";
 
 /// A producer's id and epoch.
 type Producer = (i64, i16);
 
-/// Sends `count` records from that sequence number on; gives the code and the first one's offset.
+/// Sends `count` records starting at `sequence`. Returns the error code and base offset.
 fn send(
     client: &mut Client,
     (id, epoch): Producer,
@@ -56,7 +57,7 @@ fn send(
     (outcome.error_code, outcome.base_offset)
 }
 
-/// The ids of the producers that the partition knows.
+/// Returns the ids of the producers that the partition has state for.
 fn known(client: &mut Client) -> Vec<i64> {
     let topics = vec![TopicRequest { name: "t", partition_indexes: vec![0] }];
     let answer = client.ask(Api::DescribeProducers, 0, &DescribeProducersRequest { topics });
@@ -64,7 +65,7 @@ fn known(client: &mut Client) -> Vec<i64> {
     body.topics[0].partitions[0].active_producers.iter().map(|it| it.producer_id).collect()
 }
 
-/// Deletes all records there are.
+/// Deletes all records of the partition.
 fn delete_all(client: &mut Client) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
     let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
@@ -74,7 +75,7 @@ fn delete_all(client: &mut Client) {
     assert_eq!(body.topics[0].partitions[0].error_code, ErrorCode::None);
 }
 
-/// A broker with the topic `t`.
+/// Creates topic `t` and returns the connection.
 fn topic(server: &Server) -> Client {
     let mut client = server.connect();
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
@@ -87,14 +88,14 @@ fn a_producer_that_was_never_seen_goes_on_with_any_number_and_is_known_from_ther
     let mut client = topic(&server);
     let mut send = |producer, sequence, count| send(&mut client, producer, sequence, count);
     assert_eq!(send((7, 3), 10, 2), (ErrorCode::None, 0));
-    assert_eq!(send((7, 3), 10, 2), (ErrorCode::None, 0), "it is there already");
+    assert_eq!(send((7, 3), 10, 2), (ErrorCode::None, 0), "a duplicate returns the original offset");
     assert_eq!(send((7, 3), 13, 1).0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send((7, 3), 12, 1), (ErrorCode::None, 2));
     assert_eq!(send((7, 2), 0, 1).0, ErrorCode::InvalidProducerEpoch);
-    // A new epoch begins with 0.
+    // A new epoch starts at sequence 0.
     assert_eq!(send((7, 4), 13, 1).0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send((7, 4), 0, 1), (ErrorCode::None, 3));
-    // And so does a producer that has counted as far as it can.
+    // The sequence also wraps around to 0 after `i32::MAX`.
     assert_eq!(send((8, 0), i32::MAX - 1, 2), (ErrorCode::None, 4));
     assert_eq!(send((8, 0), 1, 1).0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(send((8, 0), 0, 1), (ErrorCode::None, 6));
@@ -116,7 +117,7 @@ fn a_producer_that_was_silent_for_too_long_goes_on() {
     assert_eq!(change(&mut client, 1, (4, ""), &expiry), ErrorCode::None);
     let deadline = Instant::now() + PATIENCE;
     while !known(&mut client).is_empty() {
-        assert!(Instant::now() < deadline, "it is never forgotten");
+        assert!(Instant::now() < deadline, "the producer never expires");
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(send(&mut client, (7, 0), 5, 1), (ErrorCode::None, 5));
@@ -136,7 +137,7 @@ fn s17_the_producer_that_was_silent_longest_is_forgotten_and_goes_on() {
     let left = known(&mut client);
     assert!(left.len() <= 10 && left.contains(&10) && !left.contains(&0), "{left:?}");
     assert_eq!(send(&mut client, (0, 0), 1, 1), (ErrorCode::None, 11));
-    assert_eq!(send(&mut client, (10, 0), 0, 1), (ErrorCode::None, 10), "it is there already");
+    assert_eq!(send(&mut client, (10, 0), 0, 1), (ErrorCode::None, 10), "a duplicate returns the original offset");
 }
 
 #[test]
@@ -152,7 +153,7 @@ fn a_producer_goes_on_in_a_topic_that_was_made_anew() {
     assert_eq!(client.create("t", 1, &[]), ErrorCode::None);
     let deadline = Instant::now() + PATIENCE;
     let mut first = send(&mut client, (7, 0), 5, 5);
-    // The reference has the topic a little later.
+    // Apache Kafka makes the topic available slightly later.
     while server.is_kafka() && first.0.retriable() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(20));
         first = send(&mut client, (7, 0), 5, 5);
@@ -182,12 +183,13 @@ fn a_producer_goes_on_after_a_backup_was_restored_that_is_older_than_it() {
     fixture.launch();
     let mut client = connect(&fixture);
     assert_eq!(send(&mut client, (8, 0), 5, 5), (ErrorCode::None, 5));
-    assert_eq!(send(&mut client, (7, 0), 0, 5), (ErrorCode::None, 0), "it is there already");
+    assert_eq!(send(&mut client, (7, 0), 0, 5), (ErrorCode::None, 0), "a duplicate returns the original offset");
     assert_eq!(send(&mut client, (7, 0), 5, 1), (ErrorCode::None, 10));
     fixture.finish();
 }
 
-/// All that the producer wrote is deleted, and the partition goes to a broker that has seen nothing of it. That broker is told.
+/// All the producer's records are deleted, and then the partition moves to a broker that never had
+/// them. The producer state must be transferred to that broker.
 #[test]
 fn a_producer_is_known_where_its_partition_moved_without_its_records() {
     if is_foreign() {
@@ -216,7 +218,7 @@ fn a_producer_is_known_where_its_partition_moved_without_its_records() {
 
     let mut client = Client::connect(port(other));
     assert_eq!(known(&mut client), [7]);
-    // Its last five batches are recognised, though none of them is there any more.
+    // Duplicates of the last five batches are detected although the batches have been deleted.
     for sequence in 2..7 {
         assert_eq!(send(&mut client, (7, 0), sequence, 1), (ErrorCode::None, sequence.into()));
     }
@@ -228,7 +230,8 @@ fn a_producer_is_known_where_its_partition_moved_without_its_records() {
         broker.stop().unwrap();
     }
     cluster.coordinators[0].stop().unwrap();
-    // What it was told stands in its journal, in a form that others can read.
+    // The transferred state is stored in the journal in a format that the independent verifier
+    // accepts.
     let moved = &cluster.brokers[usize::try_from(other - 1).unwrap()].plan;
     let mut verify = Command::new(place::corelog().unwrap());
     let verified = verify.args(["log", "verify"]).arg(&moved.dir).output().unwrap();

@@ -1,4 +1,4 @@
-//! Rows S17, S19 and S20: how much of what costs the broker dearly may happen in a second.
+//! Cases S17, S19 and S20: rate limits on operations that are expensive for the broker.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use protocol::kafka::offset_commit::{
 
 use crate::wire::{Client, Server};
 
-/// The quotas are our own; another broker has others.
+/// These limits are specific to Corelog, so this returns `None` for Apache Kafka.
 fn start(limits: &str) -> Option<Server> {
     let config = format!("[limits]\n{limits}\n");
     let server = Server::start_with(&["--shards", "1"], &config);
@@ -36,11 +36,11 @@ fn s17_producer_ids_are_not_given_out_without_end() {
     };
     let begun = Instant::now();
     let given = (0..).take_while(|_| ask() == ErrorCode::None).count();
-    // Ten more came with each second that it took.
+    // The allowance refills by ten ids for each elapsed second.
     let more = begun.elapsed().as_secs() as usize * 10 + 10;
     assert!((600..=600 + more).contains(&given), "{given} ids");
     assert_eq!(ask(), ErrorCode::ThrottlingQuotaExceeded);
-    // It is served again when some have come.
+    // Requests succeed again once the allowance has refilled.
     let begun = Instant::now();
     while ask() == ErrorCode::ThrottlingQuotaExceeded {
         assert!(begun.elapsed() < Duration::from_secs(10), "it is never served again");
@@ -80,7 +80,7 @@ fn s19_a_group_that_commits_too_often_is_answered_later() {
     let begun = Instant::now();
     let told: Vec<_> = (0..24).map(|offset| commit(&mut client, "g", offset)).collect();
     let took = begun.elapsed();
-    // Twenty are saved up; the rest comes at two a second.
+    // The burst allowance is twenty commits; after that, two per second.
     assert!(took >= Duration::from_secs(1), "{took:?}");
     assert!(told.iter().all(|(code, _)| *code == ErrorCode::None));
     assert_eq!(told[..15].iter().map(|(_, held_back_ms)| held_back_ms).max(), Some(&0));
@@ -93,10 +93,10 @@ fn s19_a_group_that_commits_too_often_is_answered_later() {
 fn s20_partitions_are_not_created_and_deleted_without_end() {
     let Some(server) = start("partition-changes-per-second = 1") else { return };
     let mut client = server.connect();
-    // What is refused for another reason costs nothing, however much it asks for.
+    // A request rejected for another reason uses no quota, however large it is.
     assert_eq!(client.create("a", i32::MAX, &[]), ErrorCode::PolicyViolation);
     assert_eq!(client.create("a", 5, &[]), ErrorCode::None);
-    // What begins while anything is left is let through.
+    // A request is admitted as long as any allowance remains.
     assert_eq!(client.create("b", 30, &[]), ErrorCode::None);
     let full = ErrorCode::ThrottlingQuotaExceeded;
     assert_eq!(client.create("c", 1, &[]), full);
@@ -118,7 +118,7 @@ fn s20_partitions_are_not_created_and_deleted_without_end() {
         let told = answer.read::<CreatePartitionsResponse<'_>>();
         assert_eq!(told.results[0].error_code, expected);
     }
-    // Somebody who writes to a new topic is not refused for good: "unknown" is what clients ask again after.
+    // A throttled auto-creation returns UNKNOWN_TOPIC_OR_PARTITION, which clients retry.
     let mut made = || {
         let topic = MetadataRequestTopic { name: Some("new"), ..MetadataRequestTopic::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
@@ -126,7 +126,7 @@ fn s20_partitions_are_not_created_and_deleted_without_end() {
         answer.read::<MetadataResponse<'_>>().topics[0].error_code
     };
     assert_eq!(made(), ErrorCode::UnknownTopicOrPartition);
-    // The topic that the broker needs for itself costs nothing.
+    // Internal topics are exempt from the quota.
     let request = FindCoordinatorRequest { key: "g", ..FindCoordinatorRequest::default() };
     let answer = client.ask(Api::FindCoordinator, 3, &request);
     assert_eq!(answer.read::<FindCoordinatorResponse<'_>>().error_code, ErrorCode::None);

@@ -1,4 +1,5 @@
-//! Certificates are exchanged while clients go on; what cannot be used is told, and the old one stays (S26).
+//! Certificates are reloaded while clients stay connected. An unusable certificate is logged and
+//! the old one stays in use (S26).
 
 use std::fs;
 use std::io::Read;
@@ -18,13 +19,15 @@ use crate::fixture::{Fixture, is_foreign};
 use crate::storm::cpu_time;
 
 const STALE: &str = "corelog_listeners_stale";
-/// How soon new connections get a new certificate, as `docs/security.md` says, and a moment for a busy machine.
+/// Time until new connections get a new certificate according to `docs/security.md`, plus slack for
+/// a busy machine.
 const RENEWED_WITHIN: Duration = Duration::from_secs(4);
-/// The same for a key store that takes a second of a core.
+/// The reload timeout for a key store that takes a second of CPU time to open.
 const OPENED_WITHIN: Duration = Duration::from_secs(20);
 const STORE_PASSWORD: &str = "open, store";
 
-/// A broker that is about to start, with one listener whose certificate stands in these lines.
+/// Prepares a broker with one TLS listener; `certificate` holds that listener's certificate
+/// settings.
 fn prepare(name: &str, certificate: &str) -> (Fixture, u16) {
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | name.len() as u64);
     let port = place::free_port(&mut seeded).unwrap();
@@ -34,7 +37,7 @@ fn prepare(name: &str, certificate: &str) -> (Fixture, u16) {
     (Fixture::prepare(name, &config), port)
 }
 
-/// Whom a new connection meets, such as `first`.
+/// Returns the common name in the certificate that a new connection receives, such as `first`.
 fn met(client: &Client, port: u16) -> String {
     let name = shown(&client.connect(port).unwrap()).unwrap();
     name.trim_start_matches("OU=tests,CN=").to_owned()
@@ -47,7 +50,7 @@ fn until(holds: impl FnMut() -> bool) {
 fn until_within(time: Duration, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + time;
     while !holds() {
-        assert!(Instant::now() < deadline, "it does not come to that within {time:?}");
+        assert!(Instant::now() < deadline, "condition not met within {time:?}");
         thread::sleep(Duration::from_millis(20));
     }
 }
@@ -64,7 +67,7 @@ fn s26_a_certificate_is_exchanged_under_load() {
     for name in ["first", "second", "third"] {
         ours.certificate(name).unwrap();
     }
-    // One file after the other, as people copy them: for a moment they do not fit.
+    // Copy one file at a time, as an operator would, so that certificate and key briefly mismatch.
     let give = |name: &str| {
         for kind in ["crt", "key"] {
             fs::copy(dir.join(format!("{name}.{kind}")), dir.join(format!("server.{kind}")))
@@ -92,11 +95,11 @@ fn s26_a_certificate_is_exchanged_under_load() {
         }
         scope.spawn(|| {
             while goes_on() {
-                Wire::over(client.connect(port).expect("nobody is turned away")).ping().unwrap();
+                Wire::over(client.connect(port).expect("no connection is rejected")).ping().unwrap();
                 entered.fetch_add(1, Ordering::Relaxed);
             }
         });
-        // Whatever fails here must end the others, too.
+        // Catch a panic here so that the load threads can be stopped.
         let exchanged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             assert_eq!(met(&client, port), "first");
             give("second");
@@ -118,7 +121,8 @@ fn s26_a_certificate_is_exchanged_under_load() {
             give("third");
             until(|| met(&client, port) == "third");
             until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
-            // These come just after the broker has looked, which is the worst time. A busy machine may delay some.
+            // Each change comes just after the broker polled the files, which is the worst case. A
+            // busy machine may delay some of them.
             let took = ["first", "second", "third"].map(|name| {
                 give(name);
                 let given = Instant::now();
@@ -136,13 +140,13 @@ fn s26_a_certificate_is_exchanged_under_load() {
     fixture.finish();
 }
 
-/// By ECDSA and AES in Galois mode, and as it was usual in the time of TLS 1.0.
+/// An ECDSA suite with AES-GCM; `OLD_CIPHER` is a CBC suite from the TLS 1.0 era.
 const GOOD_CIPHER: [u8; 2] = [0xc0, 0x2b];
 const OLD_CIPHER: [u8; 2] = [0xc0, 0x13];
 
-/// The first message of a client that speaks this version of TLS at most, and knows one cipher.
+/// Builds a ClientHello with maximum version 3.`version` and a single cipher suite.
 fn hello(version: u8, cipher: [u8; 2]) -> Vec<u8> {
-    // The curve P-256, points that are not compressed, and signatures by that curve.
+    // The P-256 curve, uncompressed points, and ECDSA signatures with P-256.
     let extensions =
         [&[0, 10, 0, 4, 0, 2, 0, 23][..], &[0, 11, 0, 2, 1, 0], &[0, 13, 0, 4, 0, 2, 4, 3]];
     let extensions = extensions.concat();
@@ -173,7 +177,8 @@ fn s26_old_versions_and_certificates_that_have_run_out_are_refused() {
     let ours = Authority::new(&fixture.dir, "ours").unwrap();
     ours.certificate("server").unwrap();
     fixture.launch();
-    // SSL 3 and TLS 1.0, 1.1 and 1.2: 22 begins an answer, and 21 an alert, whose last byte says why.
+    // SSL 3 and TLS 1.0, 1.1 and 1.2. Record type 22 is a handshake; 21 is an alert, whose last
+    // byte is the reason.
     for (version, cipher, begins, ends) in [
         (0, GOOD_CIPHER, 21, Some(70)),
         (1, GOOD_CIPHER, 21, Some(70)),
@@ -191,10 +196,10 @@ fn s26_old_versions_and_certificates_that_have_run_out_are_refused() {
     let ping = |client: Client| Wire::over(client.connect(port)?).ping();
     let by = |own: &Certificate| ping(Client::showing(&ours.file("ours"), own).unwrap());
     by(&ours.certificate("alice").unwrap()).expect("a good certificate");
-    assert!(by(&ours.expired("bob").unwrap()).is_err(), "it has run out");
-    assert!(ping(Client::trusting(&ours.file("ours")).unwrap()).is_err(), "there is none");
+    assert!(by(&ours.expired("bob").unwrap()).is_err(), "the certificate has expired");
+    assert!(ping(Client::trusting(&ours.file("ours")).unwrap()).is_err(), "no client certificate");
     let theirs = Authority::new(&fixture.dir, "theirs").unwrap();
-    assert!(by(&theirs.certificate("mallory").unwrap()).is_err(), "somebody else has signed it");
+    assert!(by(&theirs.certificate("mallory").unwrap()).is_err(), "signed by an untrusted CA");
     fixture.await_log("certificate expired");
     fixture.finish();
 }
@@ -210,7 +215,7 @@ fn s26_a_listener_chooses_among_the_cipher_suites_that_it_names() {
     let ours = Authority::new(&fixture.dir, "ours").unwrap();
     ours.certificate("server").unwrap();
     fixture.launch();
-    // This client likes the longer key best.
+    // The client prefers AES-256, but the listener's order wins.
     let stream = Client::trusting(&ours.file("ours")).unwrap().connect(port).unwrap();
     let agreed = stream.conn.negotiated_cipher_suite().unwrap().suite();
     assert_eq!(agreed.as_str(), Some("TLS13_AES_128_GCM_SHA256"));
@@ -245,7 +250,7 @@ fn s26_a_certificate_that_is_revoked_is_refused_without_a_restart() {
     until(|| !gets_in(&bob));
     assert!(gets_in(&alice));
     fixture.await_log("Revoked");
-    // A list that is lost takes nothing back.
+    // An empty or invalid CRL file must not undo a revocation.
     fs::write(&list, "").unwrap();
     until(|| fixture.plan.metric(STALE).unwrap() > 0.0);
     fs::write(&list, ours.revocation_list(&["bob"]).unwrap().repeat(2)).unwrap();
@@ -254,13 +259,14 @@ fn s26_a_certificate_that_is_revoked_is_refused_without_a_restart() {
     fixture.finish();
 }
 
-/// Runs a program that has to do with key stores.
+/// Runs a key store tool and asserts that it succeeds.
 fn run(program: &str, arguments: &[&str], dir: &Path) {
     let output = Command::new(program).args(arguments).current_dir(dir).output().unwrap();
     assert!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Whether these programs are here. What is missing is told, and a fault where everything should be.
+/// Returns whether these programs are installed. A missing program is reported, and fails the test
+/// in CI.
 fn are_here(programs: &[&str]) -> bool {
     let Some(missing) = programs.iter().find(|it| place::program(it).is_none()) else {
         return true;
@@ -304,7 +310,7 @@ fn key_stores_of_openssl_and_java_are_read() {
     give("of-java.p12");
     until(|| met(&client, port) == "java");
 
-    // By RC2 and Triple DES, as it was long ago.
+    // A legacy key store, encrypted with Triple DES.
     let old = ["-certpbe", "PBE-SHA1-3DES", "-keypbe", "PBE-SHA1-3DES"];
     export("old", &old);
     give("old.p12");
@@ -319,7 +325,7 @@ fn key_stores_of_openssl_and_java_are_read() {
     let log = fixture.log();
     assert!(!log.contains(STORE_PASSWORD) && !log.contains("a guess"), "a password is in the log");
 
-    // Whatever is cut off or changed is no reason to panic.
+    // A truncated or corrupt key store must not cause a panic.
     let store = fs::read(dir.join("openssl.p12")).unwrap();
     let open = |store: &[u8]| security::store::open(store, STORE_PASSWORD);
     assert_eq!(open(&store).unwrap().0.len(), 2);
@@ -339,13 +345,14 @@ fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
     }
     let lines = "keystore = \"server.p12\"\nkeystore-password-file = \"store.password\"";
     let (mut fixture, port) = prepare("slow-stores", lines);
-    // So that whoever is served is served by the shard that looks after the files.
+    // Use one shard, so that clients are served by the shard that reloads the files.
     fixture.plan.arguments[1] = "1".into();
     let dir = fixture.dir.clone();
     let ours = Authority::new(&dir, "ours").unwrap();
     let (password, pass) = (dir.join("store.password"), format!("pass:{STORE_PASSWORD}"));
     fs::write(&password, STORE_PASSWORD).unwrap();
-    // The longest that is taken: two keys are made of the password, by a million rounds each.
+    // The most expensive store accepted: two keys derived from the password with a million
+    // iterations each.
     let names = ["first", "second", "third", "fourth"];
     for name in names {
         ours.certificate(name).unwrap();
@@ -358,7 +365,8 @@ fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
     give(names[0]).unwrap();
     fixture.launch();
     let client = Client::trusting(&ours.file("ours")).unwrap();
-    // The longest that somebody waits while a store is opened. Others use this machine, too, so it has several tries.
+    // The longest connection delay while a store is being opened. The machine may be busy, so allow
+    // several attempts.
     let slowest = |name: &&str| {
         give(name).unwrap();
         let mut slowest = Duration::ZERO;
@@ -372,10 +380,10 @@ fn a_key_store_that_takes_long_to_open_holds_nobody_up() {
     };
     let mut tries = names.iter().cycle().skip(1).take(12).map(slowest);
     let is_quick = |slowest: &Duration| *slowest < Duration::from_millis(100);
-    let slowest = tries.find(is_quick).expect("somebody waits in every try");
-    println!("nobody waits longer than {slowest:?}");
+    let slowest = tries.find(is_quick).expect("a client was delayed in every attempt");
+    println!("longest client delay: {slowest:?}");
 
-    // A password that is wrong stays wrong: it is not tried again and again.
+    // A wrong password must not be retried continuously.
     fs::write(&password, "a guess").unwrap();
     fixture.await_log("the password is wrong");
     let pid = fixture.broker().pid();

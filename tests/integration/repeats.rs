@@ -1,4 +1,4 @@
-//! A request that names something again and again is answered for it once.
+//! A name that is repeated in a request gets only one entry in the response.
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;

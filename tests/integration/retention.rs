@@ -1,4 +1,4 @@
-//! When records go that are older than their topic keeps them: at the interval that the operator sets, not before.
+//! Expired records are deleted at the configured retention check interval, not earlier.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use tests::wire::Wire;
 use crate::fixture::now_ms;
 use crate::wire::{Client, Server};
 
-/// November 2023: a topic keeps records for a week.
+/// November 2023, well beyond the default retention of one week.
 const OLD: i64 = 1_700_000_000_000;
 const EARLIEST: i64 = -2;
 
@@ -30,7 +30,7 @@ pub(crate) fn first_offset(client: &mut Client, topic: &str) -> i64 {
     answer.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
 }
 
-/// Bytes on disk of a topic's one partition.
+/// Returns the size on disk of a topic's only partition, in bytes.
 fn size(client: &mut Client, topic: &str) -> i64 {
     let answer = client.ask(Api::DescribeLogDirs, 4, &DescribeLogDirsRequest { topics: None });
     let body = answer.read::<DescribeLogDirsResponse<'_>>();
@@ -41,12 +41,12 @@ fn size(client: &mut Client, topic: &str) -> i64 {
 pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !done() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "never: {what}");
+        assert!(begun.elapsed() < Duration::from_secs(20), "timed out waiting until {what}");
         std::thread::yield_now();
     }
 }
 
-/// A server with a topic of records that are too old to be kept.
+/// Starts a broker with a topic whose records have exceeded their retention time.
 fn filled(interval_ms: Option<u32>) -> (Server, Client) {
     let mut config = String::new();
     if let Some(interval) = interval_ms {
@@ -71,7 +71,8 @@ fn old_records_go_at_the_next_look_and_not_before() {
     let (server, mut client) = filled(None);
     until("old records go", || first_offset(&mut quick, "old") == 2);
 
-    // What was deleted by hand makes room at once: the broker has looked at its logs then.
+    // DeleteRecords frees space immediately, which shows that the broker has run its log
+    // maintenance.
     assert_eq!(client.create("deleted", 1, &[("segment.bytes", "1048576")]), ErrorCode::None);
     let mut wire = Wire::connect(server.plan.kafka).unwrap();
     let large = batch(&[record(0, b"k", &vec![7; 900_000])], now_ms());
@@ -85,6 +86,6 @@ fn old_records_go_at_the_next_look_and_not_before() {
     let answer = client.ask(Api::DeleteRecords, 2, &request);
     let done = answer.read::<DeleteRecordsResponse<'_>>();
     assert_eq!(done.topics[0].partitions[0].error_code, ErrorCode::None);
-    until("deleted records make room", || size(&mut client, "deleted") < before / 2);
-    assert_eq!(first_offset(&mut client, "old"), 0, "five minutes are not over");
+    until("deleted records free disk space", || size(&mut client, "deleted") < before / 2);
+    assert_eq!(first_offset(&mut client, "old"), 0, "the default check interval has not elapsed");
 }

@@ -1,5 +1,5 @@
-//! Row S24 and S25: who may do what, through real sockets. Callers differ by the address they come from, so the same table
-//! holds for Apache Kafka (`BROKER=kafka`) without logins.
+//! Cases S24 and S25: ACL authorization over real sockets. Clients are distinguished by source
+//! address, so the same expectations apply to Apache Kafka (`BROKER=kafka`) without authentication.
 
 use std::net::Ipv4Addr;
 
@@ -21,21 +21,22 @@ mod hosts;
 pub(crate) mod members;
 mod users;
 
-/// What the table asks for.
+/// The resources that the test requests refer to.
 const TOPIC: &str = "orders";
 const GROUP: &str = "group";
 const ID: &str = "id";
-/// A producer that nobody is.
+/// A producer id that was never allocated.
 const NOBODY: i64 = 4_242;
 
-/// Everybody is `User:ANONYMOUS`; the last byte of the address says who is meant. The first one may do everything.
+/// All clients are `User:ANONYMOUS` and are identified by the last octet of their address. `ADMIN`
+/// may do everything.
 const ADMIN: u8 = 1;
 const STRANGER: u8 = 2;
 const READER: u8 = 3;
 const WRITER: u8 = 4;
 const GROUP_ADMIN: u8 = 5;
 
-/// Kafka's numbers.
+/// Kafka's wire codes for resource types, operations, permissions and pattern types.
 mod number {
     pub(super) const TOPIC: i8 = 2;
     pub(super) const GROUP: i8 = 3;
@@ -55,17 +56,18 @@ mod number {
     pub(super) const PREFIXED: i8 = 4;
 }
 
-/// A rule: permission, from where, operation, resource, name, pattern.
+/// An ACL: permission, last octet of the host, operation, resource type, resource name and pattern
+/// type.
 type Rule<'a> = (i8, u8, i8, i8, &'a str, i8);
 
 fn start() -> Server {
-    // Until there are rules everybody may do everything, so that the first ones can be made.
+    // Allow everything while no ACLs exist, so that the first ones can be created.
     let ours = "authorization = \"acl\"\nallow-everyone-if-no-acl-found = true\n";
     let kafkas = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
                   allow.everyone.if.no.acl.found=true\n";
     let server = Server::start_either(&["--shards", "2"], ours, kafkas);
     let any = |kind, name| (number::ALLOW, ADMIN, number::ALL, kind, name, number::LITERAL);
-    // The cluster first: whoever is not named there may not go on making rules.
+    // Create the cluster ACL first: creating further ACLs depends on it.
     add(
         &server,
         &[
@@ -82,7 +84,7 @@ fn connect(server: &Server, from: u8) -> Client {
     Client::connect_from(Ipv4Addr::new(127, 0, 0, from), server.plan.kafka)
 }
 
-/// Adds rules, and waits until they count.
+/// Creates ACLs and waits for the response.
 fn add(server: &Server, rules: &[Rule<'_>]) {
     let hosts: Vec<String> = rules.iter().map(|rule| format!("127.0.0.{}", rule.1)).collect();
     let creations = rules.iter().zip(&hosts).map(
@@ -105,8 +107,9 @@ fn add(server: &Server, rules: &[Rule<'_>]) {
     }
 }
 
-/// What each caller is answered: a stranger, a reader, a writer, an administrator of groups, and one who may do everything. Where
-/// the last one is not answered alike by every broker, nothing is said: it must only be no refusal.
+/// Returns the expected error codes for an unprivileged client, a reader, a writer and a group
+/// admin, and then for the full admin. The last is `None` where brokers differ; it then only must
+/// not be an authorization error.
 fn expected(api: Api) -> ([i16; 4], Option<i16>) {
     use Api::*;
     const T: i16 = 29;
@@ -119,9 +122,9 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
     const NO_SESSION: i16 = 122;
     match api {
         ApiVersions | DescribeCluster => ([0; 4], Some(0)),
-        // Where nobody has to log in, nobody can.
+        // SASL requests are invalid on a listener without SASL.
         SaslHandshake | SaslAuthenticate => ([34; 4], Some(34)),
-        // Of topics.
+        // Topic APIs.
         Produce => ([T, T, 0, T], Some(0)),
         Fetch | DescribeProducers => ([T, 0, T, T], Some(0)),
         ListOffsets | Metadata | OffsetForLeaderEpoch | DescribeTopicPartitions => {
@@ -134,14 +137,14 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         | IncrementalAlterConfigs
         | CreatePartitions => ([T; 4], Some(0)),
         DeleteTopics => ([T; 4], Some(3)),
-        // Of groups.
+        // Group APIs.
         OffsetCommit | OffsetFetch => ([G, 0, G, T], Some(0)),
         OffsetDelete => ([G, G, G, T], Some(0)),
         FindCoordinator | LeaveGroup | DescribeGroups => ([G, 0, G, 0], Some(0)),
         JoinGroup => ([G, REQUIRED, G, REQUIRED], Some(REQUIRED)),
         Heartbeat | SyncGroup => ([G, STRANGE, G, STRANGE], Some(STRANGE)),
         ListGroups => ([HIDDEN, LISTED, HIDDEN, LISTED], Some(LISTED)),
-        // The administrator of groups may not describe the topic that he subscribes to.
+        // The group admin may not describe the subscribed topic.
         ConsumerGroupHeartbeat | ShareGroupHeartbeat | StreamsGroupHeartbeat => {
             ([G, G, G, T], None)
         }
@@ -150,21 +153,21 @@ fn expected(api: Api) -> ([i16; 4], Option<i16>) {
         | ShareGroupDescribe
         | StreamsGroupDescribe
         | DeleteShareGroupOffsets => ([G, G, G, NO_GROUP], Some(NO_GROUP)),
-        // A group that is not there has no offsets, and would be made.
+        // A missing group has no offsets to describe, and altering them would create it.
         DescribeShareGroupOffsets | AlterShareGroupOffsets => ([G, G, G, 0], Some(0)),
-        // Whoever may read has no session.
+        // Authorized clients get an error because they have no share session.
         ShareFetch | ShareAcknowledge => ([G, NO_SESSION, G, NO_SESSION], Some(NO_SESSION)),
         ReadShareGroupState | WriteShareGroupState | DeleteShareGroupState => {
-            unreachable!("no client may ask this")
+            unreachable!("inter-broker API")
         }
-        // Of transactional ids.
+        // Transaction APIs.
         InitProducerId => ([C, C, 0, C], Some(0)),
         AddPartitionsToTxn | EndTxn => ([I, I, 49, I], Some(49)),
         AddOffsetsToTxn => ([I, I, G, I], Some(49)),
         TxnOffsetCommit => ([I, I, G, I], None),
         DescribeTransactions => ([I, I, 0, I], Some(0)),
         ListTransactions => ([HIDDEN, HIDDEN, LISTED, HIDDEN], Some(LISTED)),
-        // Of the cluster.
+        // Cluster APIs.
         DescribeAcls
         | CreateAcls
         | DeleteAcls
@@ -192,7 +195,7 @@ fn s24_every_api_asks_for_the_rights_that_kafka_asks_for() {
     let server = start();
     let mut admin = connect(&server, ADMIN);
     assert_eq!(admin.create(TOPIC, 1, &[]), ErrorCode::None);
-    // The group and the transactional id are there before anybody asks for them.
+    // Create the group and the transactional id before the tested requests refer to them.
     until_ready(|| code(&mut admin, Api::FindCoordinator));
     until_ready(|| code(&mut admin, Api::OffsetCommit));
     until_ready(|| {
@@ -227,7 +230,8 @@ fn s24_every_api_asks_for_the_rights_that_kafka_asks_for() {
     let between_brokers =
         [Api::ReadShareGroupState, Api::WriteShareGroupState, Api::DeleteShareGroupState];
     for &api in Api::ALL.iter().filter(|api| !between_brokers.contains(api)) {
-        // For a failure: some requests end the connection, if they are not understood.
+        // Print the API to diagnose failures: a request that cannot be parsed closes the
+        // connection.
         println!("{api}");
         let (of_others, of_admin) = expected(api);
         for (from, expected) in [STRANGER, READER, WRITER, GROUP_ADMIN].into_iter().zip(of_others) {
@@ -248,7 +252,7 @@ fn s24_every_api_asks_for_the_rights_that_kafka_asks_for() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The table above has nobody with a part of the rights on the cluster.
+/// Covers clients with only some cluster permissions, which the table above lacks.
 #[test]
 fn s24_each_right_on_the_cluster_opens_its_own_apis_and_no_others() {
     use Api::*;
@@ -290,8 +294,8 @@ fn s24_each_right_on_the_cluster_opens_its_own_apis_and_no_others() {
             &[(number::ALLOW, from, operation, number::CLUSTER, "kafka-cluster", number::LITERAL)],
         );
         let is_let_in = |api: &Api| code(&mut connect(&server, from), *api) != 31;
-        // Kafka heeds a rule a moment after it has answered.
-        crate::retention::until("the rule counts", || is_let_in(&expected[0]));
+        // Kafka applies an ACL shortly after it responds.
+        crate::retention::until("the ACL takes effect", || is_let_in(&expected[0]));
         let found: Vec<Api> = of_cluster.iter().copied().filter(is_let_in).collect();
         assert_eq!(found, expected, "operation {operation}");
     }
@@ -313,7 +317,7 @@ fn a_stranger_who_asks_for_coordinators_makes_no_topics() {
     assert_eq!(answer.read::<MetadataResponse<'_>>().topics, []);
 }
 
-/// Coordinators come into being with the first question.
+/// Retries until the request succeeds. Group and transaction coordinators are created on first use.
 fn until_ready(mut ask: impl FnMut() -> i16) {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
     loop {
@@ -322,7 +326,7 @@ fn until_ready(mut ask: impl FnMut() -> i16) {
             told => {
                 let may_pass = ErrorCode::new(told).is_some_and(ErrorCode::retriable);
                 assert!(may_pass && std::time::Instant::now() < deadline, "{told}");
-                // Nobody tells when they are.
+                // There is no notification for this, so poll.
                 std::thread::sleep(std::time::Duration::from_millis(50));
             }
         }

@@ -1,5 +1,5 @@
-//! Row S28: whatever a broker is told in confidence, nobody reads anywhere: not in the most talkative log, nor in the metrics, the
-//! settings or on disk.
+//! Case S28: secrets given to a broker never appear in its trace-level log, metrics, configs or
+//! data directory.
 
 use std::fs;
 use std::process::Command;
@@ -22,10 +22,10 @@ use crate::fixture::{Fixture, is_foreign, now_ms};
 use crate::logins::{choose, say};
 use crate::wire::Client;
 
-/// The kind of resource that a broker is in DescribeConfigs.
+/// The broker resource type in DescribeConfigs.
 const BROKER: i8 = 4;
 
-/// What is planted, by what it is.
+/// The secrets given to the broker, each with a description.
 type Planted = Vec<(&'static str, String)>;
 
 fn plain(port: u16, password: &str) -> i64 {
@@ -49,7 +49,7 @@ fn token(port: u16, token: &str) -> bool {
     say(&mut wire, format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes()).1.is_empty()
 }
 
-/// Brings each secret to where the broker needs it.
+/// Makes the broker process each kind of secret, and returns the secrets.
 fn tell_all(fixture: &Fixture, ours: &Authority, port: u16) -> Planted {
     let (password, guess, second) = ("first-4f1d90ab", "guess-77c0e1d2", "second-b3528cc1");
     assert_eq!((plain(port, password), plain(port, guess)), (0, 58));
@@ -58,7 +58,7 @@ fn tell_all(fixture: &Fixture, ours: &Authority, port: u16) -> Planted {
     let believed = ours.token("1", &claims).unwrap();
     let refused = ours.token("1", &json!({ "sub": "mallory" })).unwrap();
     assert!(token(port, &believed) && !token(port, &refused));
-    // Another password, by a command.
+    // Change the password with the CLI.
     fs::write(fixture.dir.join("second.password"), second).unwrap();
     let output = Command::new(place::corelog().unwrap())
         .args(["user", "add", "alice", "--bootstrap", &fixture.plan.bootstrap()])
@@ -76,7 +76,7 @@ fn tell_all(fixture: &Fixture, ours: &Authority, port: u16) -> Planted {
         ("the second password", second.to_owned()),
         ("a password in base 64", base64::encode(password.as_bytes())),
         ("a token", signature(&believed)),
-        ("a refused token", signature(&refused)),
+        ("a rejected token", signature(&refused)),
         ("a private key", key.lines().nth(1).unwrap().to_owned()),
     ]
 }
@@ -93,7 +93,7 @@ fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
         "[users.alice]\npassword-file = \"first.password\"\n\
          [[listeners]]\nname = \"TLS\"\naddress = \"127.0.0.1:{tls}\"\nprotocol = \"SSL\"\n\
          certificate = \"server.crt\"\nkey = \"server.key\"\n\
-         [[listeners]]\nname = \"LOGINS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n\
+         [[listeners]]\nname = \"SASL\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n\
          mechanisms = [\"PLAIN\", \"SCRAM-SHA-256\", \"OAUTHBEARER\"]\n\
          [listeners.oauth]\njwks = \"keys.json\"\nissuer = \"t\"\naudience = [\"t\"]\n"
     );
@@ -108,7 +108,7 @@ fn s28_no_secret_is_in_the_log_the_metrics_the_settings_or_on_disk() {
     let planted = tell_all(&fixture, &ours, port);
     assert!(
         fixture.log().contains("TRACE") || fixture.log().contains("DEBUG"),
-        "it says too little"
+        "verbose logging is not enabled"
     );
 
     let resource = DescribeConfigsResource {

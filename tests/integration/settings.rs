@@ -1,4 +1,4 @@
-//! Settings that Kafka lets one change while it runs: they take effect, or they are kept and say that they do nothing.
+//! Kafka's dynamic configs either take effect, or are stored and documented as having no effect.
 
 use std::time::{Duration, Instant};
 
@@ -22,11 +22,11 @@ use crate::wire::{Client, Server};
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
-/// The broker, and all of them.
+/// Config resources for this broker and for the cluster-wide default.
 const THIS: (i8, &str) = (BROKER, "1");
 const ALL: (i8, &str) = (BROKER, "");
 
-/// The message with which a change is refused.
+/// Attempts a config change that must fail, and returns the error message.
 fn refusal(client: &mut Client, target: (i8, &str), name: &str, value: &str) -> String {
     let configs = vec![AlterableConfig { name, config_operation: SET, value: Some(value) }];
     let resource =
@@ -34,7 +34,7 @@ fn refusal(client: &mut Client, target: (i8, &str), name: &str, value: &str) -> 
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: true };
     let answer = client.ask(Api::IncrementalAlterConfigs, 1, &request);
     let body = answer.read::<IncrementalAlterConfigsResponse<'_>>();
-    assert_ne!(body.responses[0].error_code, ErrorCode::None, "{name}={value} is taken");
+    assert_ne!(body.responses[0].error_code, ErrorCode::None, "{name}={value} was accepted");
     body.responses[0].error_message.unwrap_or_default().to_owned()
 }
 
@@ -76,7 +76,7 @@ fn what_does_nothing_is_kept_and_says_so() {
     assert_eq!(synonyms, [("58000", 2), ("60000", 5)]);
     let secret = find("sasl.jaas.config");
     assert_eq!((secret.value, secret.is_sensitive, secret.config_type), (None, true, 9));
-    assert!(secret.synonyms.iter().all(|it| it.value.is_none()), "not there, either");
+    assert!(secret.synonyms.iter().all(|it| it.value.is_none()), "synonyms must hide the secret too");
     assert_eq!(
         (find("background.threads").value, find("background.threads").config_source),
         (Some("7"), 3)
@@ -90,11 +90,11 @@ fn what_does_nothing_is_kept_and_says_so() {
         let why = kept.documentation.unwrap();
         assert_eq!(
             why,
-            "Accepted for compatibility and without effect: each of `[[listeners]]` in the configuration file says how clients log in."
+            "Accepted for compatibility and without effect: authentication is configured per `[[listeners]]` entry in the configuration file."
         );
         let log = std::fs::read_to_string(&server.plan.log).unwrap();
         assert!(
-            log.contains(&format!("have no effect: {relogin} (each of `[[listeners]]` in the configuration file says how clients log in)")),
+            log.contains(&format!("have no effect: {relogin} (authentication is configured per `[[listeners]]` entry in the configuration file)")),
             "{log}"
         );
         assert!(!log.contains("hunter2"), "a secret is in the log");
@@ -186,7 +186,7 @@ fn connections_are_limited_while_the_broker_runs() {
     let server = Server::start(&["--shards", "1"]);
     let mut client = server.connect();
     if server.is_kafka() {
-        // There connections beyond a limit wait.
+        // Apache Kafka makes excess connections wait instead of closing them.
         return;
     }
     for (name, value) in [
@@ -201,7 +201,7 @@ fn connections_are_limited_while_the_broker_runs() {
     }
     set(&mut client, ALL, "max.connection.creation.rate", "2");
     let begun = Instant::now();
-    // Two come at once, and two more with each second.
+    // Two connections are accepted at once, then two more per second.
     assert!((0..5).all(|_| serves(&server)));
     assert!(begun.elapsed() > Duration::from_secs(1), "{:?}", begun.elapsed());
 }
@@ -221,7 +221,8 @@ fn a_record_may_be_too_large_once_it_is_decompressed() {
         batch.build(&mut bytes).unwrap();
         wire.produce("t", 0, &bytes).unwrap().0
     };
-    // Before the value stand attributes, two deltas, no key, and the value's length in two bytes; behind it no headers.
+    // Record overhead: attributes, two deltas, a null key, a two-byte value length and the header
+    // count.
     let fits = 1000 - 7;
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         assert_eq!(produce(codec, fits), 0, "{codec:?}");

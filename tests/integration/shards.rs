@@ -1,4 +1,5 @@
-//! A broker that comes back with another number of shards, as on another machine or in another container, has all it had.
+//! A broker restarted with a different shard count, as on another machine or container, keeps all
+//! its data.
 
 use std::fs;
 use std::time::Duration;
@@ -36,7 +37,7 @@ fn records_offsets_and_producers_outlive_kills_with_other_numbers_of_shards() {
     let mut kept = vec![Vec::new(); PARTITIONS as usize];
     for (round, shards) in (0..).zip(["1", "3", "8", "2"]) {
         let mut wire = Wire::connect(server.plan.kafka).unwrap();
-        // What was sent last is known, and what follows is in order.
+        // The last batch is recognized as a duplicate, and a sequence gap is detected.
         for (index, last) in (0..).zip(&sent) {
             assert_eq!(wire.produce("t", index, last).unwrap(), (0, i64::from(round - 1) * 2));
             let gap = idempotent(producer, round * 2 + 1, &[now_ms()]);
@@ -98,7 +99,7 @@ fn brokers_of_a_cluster_come_back_with_other_numbers_of_shards() {
 
     let changes = [Some((0, "3")), Some((1, "1")), Some((0, "1")), None];
     for (round, change) in (0..).zip(changes) {
-        // Each partition is written to where it is led, and each broker leads some of them in turn.
+        // Swap the leaders each round, and produce to each partition's leader.
         cluster.prefer(PATIENCE, |it| it.replicas.iter().rev().copied().collect()).unwrap();
         for partition in cluster.layout().unwrap() {
             let leader = cluster.brokers.iter().find(|it| i64::from(it.id) == partition.leader);

@@ -1,4 +1,5 @@
-//! Share groups request by request: who gets which record, what outlives a kill, and what is refused.
+//! Request-level tests of share groups (KIP-932): record delivery, recovery after a kill, and
+//! errors.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +41,7 @@ mod waiting;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Settings of the group `g`.
+/// Sets configs of group `g`.
 fn set(client: &mut Client, settings: &[(&str, &str)]) {
     const GROUP: i8 = 32;
     let configs = settings.iter().map(|&(name, value)| AlterableConfig {
@@ -60,7 +61,7 @@ fn set(client: &mut Client, settings: &[(&str, &str)]) {
     assert_eq!(told.responses[0].error_code, ErrorCode::None, "{:?}", told.responses[0]);
 }
 
-/// Writes a batch of so many records to `t`.
+/// Produces one batch of `records` records to topic `t`.
 fn produce(client: &mut Client, records: usize) {
     write(client, &batch(&vec![now_ms(); records]));
 }
@@ -86,7 +87,8 @@ fn write_to(client: &mut Client, index: i32, bytes: &[u8]) {
     assert_eq!(body.responses[0].partition_responses[0].error_code, ErrorCode::None);
 }
 
-/// A broker with the topic `t`, of which the group `g` gets all, and a client.
+/// Starts a broker with topic `t` and a group `g` that reads from the earliest offset. Also returns
+/// a client.
 fn begin(settings: &[(&str, &str)]) -> (Server, Client) {
     let server = Server::start(&[]);
     let mut client = server.connect();
@@ -95,10 +97,10 @@ fn begin(settings: &[(&str, &str)]) -> (Server, Client) {
     (server, client)
 }
 
-/// Records one after the other, and how often they were handed out.
+/// Ranges of acquired records: first offset, last offset and delivery count.
 type Got = Vec<(i64, i64, i16)>;
 
-/// A member of the group `g` that reads `t`, on a connection of its own.
+/// A member of group `g`, subscribed to topic `t`, with its own connection.
 struct Member {
     client: Client,
     id: String,
@@ -106,20 +108,20 @@ struct Member {
     /// The partition that it fetches from.
     partition: i32,
     min_bytes: i32,
-    /// The number of its next request.
+    /// The share session epoch of its next request.
     epoch: i32,
     wait_ms: i32,
-    /// No more records than wanted.
+    /// Whether to acquire at most the requested number of records instead of whole batches.
     exactly: bool,
-    /// How long it was told to wait because of a quota, the last time.
+    /// The throttle time in the last fetch response.
     held_back_ms: i32,
 }
 
-/// How an acknowledgement is said on the wire.
+/// Acknowledgement types on the wire.
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
-/// The member needs more time.
+/// Extends the acquisition lock.
 const RENEW: i8 = 4;
 
 impl Member {
@@ -127,7 +129,7 @@ impl Member {
         Self::with(server.connect(), id)
     }
 
-    /// The same on this connection.
+    /// Joins the group over the given connection.
     fn with(mut client: Client, id: &str) -> Self {
         let topic = join(&mut client, "g", id);
         Self {
@@ -143,13 +145,13 @@ impl Member {
         }
     }
 
-    /// Asks for records, and says what became of others.
+    /// Fetches up to `records` records, piggybacking the acknowledgements `acks`.
     fn fetch_and(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Result<Got, ErrorCode> {
         let asked = self.ask(records, acks);
         self.hear(asked)
     }
 
-    /// The same without waiting for the answer.
+    /// Sends a ShareFetch request without waiting for the response.
     fn ask(&mut self, records: i32, acks: &[(i64, i64, i8)]) -> Asked {
         let partition = ShareFetchPartition {
             partition_index: self.partition,
@@ -185,7 +187,7 @@ impl Member {
         self.fetch_and(records, &[]).expect("no error")
     }
 
-    /// Asks until there is something.
+    /// Fetches until some records are acquired.
     fn wait_for_some(&mut self, records: i32) -> Got {
         let deadline = Instant::now() + PATIENCE;
         self.wait_ms = 500;
@@ -199,7 +201,7 @@ impl Member {
         }
     }
 
-    /// Says what became of records; -1 ends the session.
+    /// Sends ShareAcknowledge with the given session epoch; -1 closes the session.
     fn acknowledge_as(&mut self, epoch: i32, acks: &[(i64, i64, i8)]) -> ErrorCode {
         let partition =
             AcknowledgePartition { partition_index: 0, acknowledgement_batches: batches(acks) };
@@ -226,7 +228,7 @@ impl Member {
     }
 }
 
-/// Joins a group that reads `t`, and gives the topic's id.
+/// Joins a share group subscribed to topic `t`, and returns the topic's id.
 fn join(client: &mut Client, group_id: &str, member_id: &str) -> TopicId {
     let deadline = Instant::now() + PATIENCE;
     let mut member_epoch = 0;
@@ -247,8 +249,8 @@ fn join(client: &mut Client, group_id: &str, member_id: &str) -> TopicId {
             if let Some(first) = assigned {
                 return first.topic_id;
             }
-            // Kafka shares partitions out a moment later.
-            assert!(is_foreign(), "who joins is told what it reads: {told:?}");
+            // Apache Kafka assigns partitions slightly later.
+            assert!(is_foreign(), "the first heartbeat must return an assignment: {told:?}");
             member_epoch = told.member_epoch;
             std::thread::sleep(Duration::from_millis(200));
             continue;
@@ -257,7 +259,7 @@ fn join(client: &mut Client, group_id: &str, member_id: &str) -> TopicId {
     }
 }
 
-/// Has the topic made in which groups live.
+/// Sends FindCoordinator, which creates the offsets topic if needed.
 pub(crate) fn find_home(client: &mut Client, group_id: &str) {
     let request = FindCoordinatorRequest {
         coordinator_keys: vec![group_id],

@@ -1,4 +1,5 @@
-//! Days on which a broker must not start: one clear line, and an exit code that is not zero.
+//! Conditions under which a broker must fail to start, with one clear error line and a non-zero
+//! exit code.
 
 use std::fs;
 use std::io;
@@ -14,14 +15,14 @@ use tests::wire::{Bytes, METADATA, Wire};
 use crate::disk::one;
 use crate::fixture::{Fixture, end_cluster, is_foreign, start_cluster};
 
-/// Longest time until a refusal.
+/// Maximum time for a failing start, in seconds.
 const REFUSED_WITHIN_S: &str = "20";
 
-/// Longest time until a broker serves an empty directory. The promise is a second; machines that
-/// build at the same time are given more.
+/// Maximum time for a broker with an empty directory to become ready. The target is one second; the
+/// rest is slack for busy machines.
 const READY_WITHIN: Duration = Duration::from_secs(5);
 
-/// Runs a broker that must not serve, with something before its command line.
+/// Runs a broker that is expected to fail, with `before` as a wrapper command.
 fn refusal(fixture: &Fixture, before: &[&str]) -> Output {
     let broker = fixture.plan.command().expect("a command line");
     let mut words = before.iter().map(|word| (*word).into()).collect::<Vec<std::ffi::OsString>>();
@@ -29,18 +30,18 @@ fn refusal(fixture: &Fixture, before: &[&str]) -> Output {
     words.extend(broker.get_args().map(ToOwned::to_owned));
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", REFUSED_WITHIN_S]).args(words).stdin(Stdio::null());
-    // The file says how the kernel is asked for I/O, if anything does.
+    // Only the configuration file may select the I/O backend.
     command.env_remove("CORELOG_IO");
     command.output().expect("timeout is part of every system")
 }
 
-/// The refusal must say why in one line that names what is wrong.
+/// Asserts that the start failed with a short message that contains one of `hints`.
 fn judge(output: &Output, hints: &[&str]) {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     let code = output.status.code();
     assert!(code.is_some_and(|code| code != 0 && code != 137), "it ended with {code:?}:\n{said}");
     assert!(!said.contains("panicked"), "it panicked:\n{said}");
-    assert!(!String::from_utf8_lossy(&output.stdout).contains("ready"), "it said that it serves");
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("ready"), "the broker reported ready");
     let clear = said.lines().any(|line| {
         let line = line.to_lowercase();
         hints.iter().any(|hint| line.contains(&hint.to_lowercase()))
@@ -72,7 +73,7 @@ fn a_port_that_is_taken() {
         let holder = format!("process {} ", std::process::id());
         judge(&refusal(&fixture, &[]), &[&port.to_string(), &holder]);
         drop(taken);
-        // Nothing is left behind that would keep it from starting afterwards.
+        // The failed start must leave nothing behind that prevents a later start.
         fixture.launch();
         fixture.finish();
     }
@@ -88,7 +89,7 @@ fn a_directory_that_another_broker_holds() {
     second.plan.dir = fixture.plan.dir.clone();
     judge(&refusal(&second, &[]), &["lock", "in use", "another"]);
     second.leave();
-    // The one that holds it is not disturbed, and a killed one holds nothing.
+    // The running broker is unaffected, and killing it releases the lock.
     fixture.connect().ping().unwrap();
     fixture.kill();
     fixture.launch();
@@ -119,7 +120,7 @@ fn a_directory_whose_manifest_is_of_another_cluster() {
         fs::copy(theirs, ours).unwrap();
     }
     judge(&refusal(&mine, &[]), &["cluster", "manifest", "directory"]);
-    // Nothing was harmed: with its own manifest it serves again.
+    // The failed start changed nothing: with its own manifest the broker serves again.
     for (file, bytes) in ours.iter().zip(&originals) {
         fs::write(file, bytes).unwrap();
     }
@@ -129,8 +130,9 @@ fn a_directory_whose_manifest_is_of_another_cluster() {
     mine.finish();
 }
 
-/// Has everything that is started refuse io_uring, as a container's seccomp profile does: one system
-/// call fails with `error`. The environment does not choose either. Nothing where there is no Python.
+/// Returns a wrapper command that blocks io_uring as a container's seccomp profile does: the system
+/// call `call` fails with `error`. It also unsets `CORELOG_IO`. Returns `None` if Python is
+/// missing.
 fn forbidding(call: &str, error: &str) -> Option<Vec<String>> {
     if place::program("python3").is_none() {
         assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "no python3");
@@ -146,7 +148,7 @@ fn where_io_uring_is_forbidden_epoll_serves_and_says_so() {
     if is_foreign() {
         return;
     }
-    // Docker answers one way, Podman another, and a profile may forget all calls but the first.
+    // Docker and Podman return different errors, and a profile may allow only the setup call.
     for (call, error) in [("setup", "EPERM"), ("setup", "ENOSYS"), ("enter", "EPERM")] {
         let mut fixture = Fixture::prepare(&format!("start-{call}-{error}"), "");
         let Some(under) = forbidding(call, error) else { return };
@@ -188,7 +190,7 @@ fn a_limit_of_locked_memory_that_is_too_low_for_io_uring() {
     let before = ["prlimit", "--memlock=4096:4096", "setpriv", "--bounding-set=-ipc_lock"];
     let root = Command::new("id").arg("-u").output().unwrap().stdout == b"0\n";
     let before = if root { &before[..] } else { &before[..2] };
-    // Not every kernel counts a ring as locked memory: this one is asked, by io_uring_setup.
+    // Not every kernel counts a ring as locked memory, so probe with `io_uring_setup`.
     let setup = "import ctypes; print(ctypes.CDLL(None).syscall(425, 4096, ctypes.create_string_buffer(120)) >= 0)";
     let mut probe = Command::new(before[0]);
     let probe = probe.args(&before[1..]).args(["python3", "-c", setup]).output().unwrap();
@@ -210,7 +212,7 @@ fn a_file_system_in_memory_is_refused_or_warned_about() -> io::Result<()> {
     let mut fixture = Fixture::prepare("start-tmpfs", "");
     let dir = Path::new("/dev/shm").join(format!("corelog-{}", std::process::id()));
     fixture.plan.dir = dir.clone();
-    // `dev` may serve from memory for a quick try, but not silently.
+    // `corelog dev` may run on tmpfs for a quick trial, but must warn.
     match Broker::start(&fixture.plan) {
         Ok(broker) => {
             assert!(broker.stop()?.success());
@@ -246,7 +248,7 @@ fn settings_that_nobody_knows_or_that_cannot_be() {
     ];
     for (name, config, hint) in rows {
         let mut fixture = Fixture::prepare(&format!("start-{name}"), config);
-        // Flags would win over the file.
+        // Remove the flag, since it would override the file.
         let flag = fixture.plan.arguments.iter().position(|word| word == "--memory");
         let flag = flag.expect("the fixture sets the memory");
         fixture.plan.arguments.drain(flag..flag + 2);
@@ -266,14 +268,14 @@ fn settings_that_nobody_knows_or_that_cannot_be() {
 #[test]
 fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
     let Some(mut cluster) = start_cluster("first-answers", 2, "") else { return };
-    // The only broker of a cluster would count as alive at once.
+    // Use two brokers, since a cluster's only broker would be considered alive immediately.
     cluster.brokers[1].stop().unwrap();
     let port = cluster.brokers[0].plan.kafka;
     for _ in 0..5 {
         cluster.brokers[0].kill().unwrap();
         cluster.brokers[0].launch().unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
-        // The port of the one that was killed may be open a little longer.
+        // The killed process's port may stay open a little longer.
         let ask = || Wire::connect(port)?.call(METADATA, 1, &Bytes::default().i32(0));
         let mut answer = loop {
             match ask() {
@@ -287,7 +289,7 @@ fn the_first_answers_of_a_broker_that_starts_name_a_broker() {
     end_cluster(cluster);
 }
 
-/// The kernel frees the port of a killed process some time after the process is gone.
+/// The kernel frees the port of a killed process some time after the process has exited.
 #[test]
 fn a_coordinator_waits_for_its_port() {
     let Some(mut cluster) = start_cluster("coordinators-port", 1, "") else { return };
@@ -319,9 +321,9 @@ fn a_listener_that_admits_anybody_from_elsewhere_must_be_asked_for() {
         let config = format!(
             "[[listeners]]\nname = \"OPEN\"\naddress = \"192.0.2.1:9093\"\nprotocol = {protocol}\n"
         );
-        let mut fixture = Fixture::prepare("anybody", &config);
+        let mut fixture = Fixture::prepare("anonymous", &config);
         let refusal = Broker::start(&fixture.plan).unwrap_err().to_string();
-        assert!(refusal.contains("allow-anybody = true"), "{refusal}");
+        assert!(refusal.contains("allow-anonymous = true"), "{refusal}");
         fixture.leave();
     }
 }

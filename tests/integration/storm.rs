@@ -1,4 +1,5 @@
-//! Row S5: too many connections, from one address and altogether; and such as begin to prove who they are and never end (S3).
+//! Case S5: too many connections, per address and in total. Case S3: TLS handshakes that never
+//! complete.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -34,7 +35,7 @@ fn s5_more_connections_than_allowed_are_closed_and_the_others_served() {
     for wire in &mut within {
         wire.ping().expect("a connection within the limit");
     }
-    // Who leaves makes room.
+    // Closing connections frees capacity for new ones.
     within.truncate(40);
     await_room(&fixture);
     fixture.finish();
@@ -43,7 +44,7 @@ fn s5_more_connections_than_allowed_are_closed_and_the_others_served() {
 fn await_room(fixture: &Fixture) {
     let deadline = Instant::now() + SOON;
     while fixture.connect().ping().is_err() {
-        assert!(Instant::now() < deadline, "no room although ten have left");
+        assert!(Instant::now() < deadline, "still at the limit after ten connections closed");
         thread::sleep(Duration::from_millis(20));
     }
 }
@@ -58,7 +59,7 @@ fn s5_a_storm_slows_newcomers_down_and_nobody_else() {
     let mut slowest = Duration::ZERO;
     while began.elapsed() < Duration::from_secs(3) {
         for _ in 0..50 {
-            // A refusal is an answer to a storm, too.
+            // The broker may legitimately reject connections during a storm.
             opened += usize::from(Wire::connect(fixture.plan.kafka).is_ok());
         }
         let asked = Instant::now();
@@ -70,7 +71,7 @@ fn s5_a_storm_slows_newcomers_down_and_nobody_else() {
     fixture.finish();
 }
 
-/// What 99 of 100 answers do not take longer than, in the quietest of three tries: others use this machine, too.
+/// Returns the lowest p99 request latency of three runs, since the machine may be busy.
 fn p99(wire: &mut Wire<Secured>) -> Duration {
     (0..3).map(|_| p99_once(wire)).min().unwrap()
 }
@@ -87,24 +88,24 @@ fn p99_once(wire: &mut Wire<Secured>) -> Duration {
     took[took.len() * 99 / 100]
 }
 
-/// Connects from an address of this machine's own network, says how a handshake begins, and no more.
+/// Connects from a distinct loopback address and sends only the start of a TLS handshake.
 fn stall(number: usize, port: u16) -> Option<TcpStream> {
     let from = Ipv4Addr::new(127, 0, 1, 1 + (number % 200) as u8);
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
     socket.bind(&SocketAddr::from((from, 0)).into()).ok()?;
     socket.connect(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).ok()?;
     let mut stream = TcpStream::from(socket);
-    // A record of 512 bytes, of which one has come.
+    // The header of a 512-byte record, and its first byte.
     stream.write_all(&[22, 3, 1, 2, 0, 1]).ok()?;
     Some(stream)
 }
 
-/// What a process has used of its CPUs, from `/proc`.
+/// Returns the CPU time that a process has used, from `/proc`.
 pub(crate) fn cpu_time(pid: u32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
     let ticks: u64 = [11, 12].iter().map(|at| fields[*at].parse::<u64>().unwrap()).sum();
-    // There are a hundred in a second, on every Linux.
+    // Linux always reports 100 ticks per second.
     Duration::from_millis(ticks * 10)
 }
 
@@ -116,7 +117,7 @@ fn s3_handshakes_that_never_end_hold_nobody_up() {
     let stalled = if std::env::var_os("CORELOG_LONG").is_some() { 5_000 } else { 1_000 };
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 3);
     let port = place::free_port(&mut seeded).unwrap();
-    // A quarter of all connections may be strangers.
+    // At most a quarter of all connections may be unauthenticated.
     let config = format!(
         "[limits]\nconnections-max = 40000\nconnections-per-second = 100000\n[[listeners]]\nname = \"TLS\"\n\
          address = \"127.0.0.1:{port}\"\nprotocol = \"SSL\"\ncertificate = \"server.crt\"\nkey = \"server.key\"\n"
@@ -132,15 +133,15 @@ fn s3_handshakes_that_never_end_hold_nobody_up() {
     let held: Vec<_> = (0..stalled).filter_map(|number| stall(number, port)).collect();
     assert!(held.len() > stalled * 9 / 10, "only {} connections", held.len());
     let meanwhile = p99(&mut good);
-    let slow = fixture.plan.metric("corelog_logins_slow_total").unwrap();
-    assert_eq!(slow, 0.0, "{slow} of them were gone before that was measured");
-    println!("p99 of who is in: {before:?}, beside {stalled} stalled handshakes {meanwhile:?}");
+    let slow = fixture.plan.metric("corelog_authentication_timeouts_total").unwrap();
+    assert_eq!(slow, 0.0, "{slow} stalled connections timed out before the measurement");
+    println!("p99 of an established client: {before:?}, beside {stalled} stalled handshakes {meanwhile:?}");
     assert!(meanwhile < 2 * before + Duration::from_millis(5), "{before:?}, then {meanwhile:?}");
-    // Whoever is honest still gets in.
+    // Well-behaved clients can still connect.
     let pid = fixture.broker().pid();
     let (began, used) = (Instant::now(), cpu_time(pid));
     for _ in 0..200 {
-        client.connect(port).expect("there is room");
+        client.connect(port).expect("the broker accepts new connections");
     }
     let (took, used) = (began.elapsed() / 200, (cpu_time(pid) - used) / 200);
     println!("a handshake takes {took:?}, and {used:?} of a core");

@@ -1,5 +1,6 @@
-//! Groups of Kafka Streams through raw sockets (KIP-1071): the broker makes an application's topics, members hand tasks over,
-//! commit by their epochs and outlive a kill. What would stop an application, or the broker, is answered so that it does not.
+//! Tests Kafka Streams groups (KIP-1071) over raw sockets: internal topic creation, task handover,
+//! commits by member epoch and recovery after a kill. Also covers requests that must not bring down
+//! the application or the broker.
 
 use std::time::{Duration, Instant};
 
@@ -28,14 +29,16 @@ use crate::fixture::is_foreign;
 use crate::wire::{Client, Server};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Members are heard from more often than their interval says, which is meant for many of them.
+/// Pause between heartbeats; much shorter than the broker's interval, which is sized for many
+/// members.
 const PAUSE: Duration = Duration::from_millis(20);
 const MISSING_SOURCE_TOPICS: i8 = 1;
 
 const COMPACT: KeyValue<'_> = KeyValue { key: "cleanup.policy", value: "compact" };
 const FOR_EVER: KeyValue<'_> = KeyValue { key: "retention.ms", value: "-1" };
 
-/// Counts words: part 0 passes them on, part 1 keeps the counts.
+/// The word count topology: subtopology 0 repartitions the words, and subtopology 1 stores the
+/// counts.
 pub(crate) fn word_count() -> StreamsTopology<'static> {
     let topic = |name, config| StreamsTopic {
         name,
@@ -57,10 +60,10 @@ pub(crate) fn word_count() -> StreamsTopology<'static> {
     StreamsTopology { epoch: 0, subtopologies: vec![words, counts] }
 }
 
-/// Part and partition of each task.
+/// The subtopology id and partition of each task.
 type Tasks = Vec<(String, i32)>;
 
-/// A member of the group `g`, on a connection of its own.
+/// A member of group `g` with its own connection.
 struct Member {
     client: Client,
     id: &'static str,
@@ -76,7 +79,7 @@ impl Member {
         Self { client, id, epoch: 0, active: Vec::new(), statuses: Vec::new() }
     }
 
-    /// Sends a heartbeat, and does at once what it is told.
+    /// Sends a heartbeat and applies the returned assignment immediately.
     fn beat(&mut self) -> ErrorCode {
         let joins = self.epoch == 0;
         let owned: Vec<TaskIds<'_>> = self
@@ -116,7 +119,7 @@ impl Member {
         told.error_code
     }
 
-    /// Sends heartbeats until one is taken.
+    /// Sends heartbeats until one succeeds.
     fn be_heard(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -160,7 +163,7 @@ impl Member {
     }
 }
 
-/// Has the members send heartbeats until something is so.
+/// Sends heartbeats from all members until `condition` holds.
 fn until(members: &mut [&mut Member], what: &str, is_so: impl Fn(&[&mut Member]) -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so(members) {
@@ -170,12 +173,12 @@ fn until(members: &mut [&mut Member], what: &str, is_so: impl Fn(&[&mut Member])
         }
         let said: Vec<_> = members.iter().map(|it| (it.epoch, &it.active, &it.statuses)).collect();
         assert!(Instant::now() < deadline, "not {what}: {said:?}");
-        // Nobody tells when others have given something up.
+        // Members are not notified when others revoke tasks, so poll.
         std::thread::sleep(PAUSE);
     }
 }
 
-/// Waits until the topic is there in which groups live.
+/// Waits until the group coordinator is available.
 fn find(client: &mut Client) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -223,7 +226,7 @@ fn delete(client: &mut Client) -> ErrorCode {
 fn an_application_gets_its_topics_and_shares_its_tasks_out() {
     let mut server = Server::start(&["--shards", "2"]);
     let mut one = Member::new(&server, "one");
-    // What it reads is not there yet.
+    // The source topic does not exist yet.
     until(&mut [&mut one], "missing", |all| all[0].statuses.contains(&MISSING_SOURCE_TOPICS));
     let mut client = server.connect();
     assert_eq!(client.create("words", 2, &[]), ErrorCode::None);
@@ -247,7 +250,7 @@ fn an_application_gets_its_topics_and_shares_its_tasks_out() {
     assert_eq!(one.commit(-1), ErrorCode::UnknownMemberId);
     assert_eq!(delete(&mut client), ErrorCode::NonEmptyGroup);
 
-    // After a kill everybody goes on where he was.
+    // After a broker kill, members keep their epochs and tasks.
     let (epoch, active) = (one.epoch, one.active.clone());
     server.kill_and_restart();
     let mut again = Member { epoch, active: active.clone(), ..Member::new(&server, "one") };
@@ -270,7 +273,7 @@ fn an_application_gets_its_topics_and_shares_its_tasks_out() {
 #[test]
 fn a_process_that_was_killed_has_its_tasks_back_at_once() {
     if is_foreign() {
-        // It waits until the old one's session is over.
+        // Apache Kafka waits for the old member's session to expire.
         return;
     }
     let server = Server::start(&["--shards", "1"]);
@@ -295,7 +298,7 @@ fn a_process_that_was_killed_has_its_tasks_back_at_once() {
     assert_eq!(one.beat(), ErrorCode::UnknownMemberId);
 }
 
-/// What `g` answers a member that joins with this application and these tags.
+/// Joins group `g` with this topology and `tags` client tags, and returns the error code.
 fn join(client: &mut Client, topology: StreamsTopology<'_>, tags: usize) -> ErrorCode {
     let tag = KeyValue { key: "", value: "" };
     let request = StreamsGroupHeartbeatRequest {
@@ -319,7 +322,7 @@ fn an_application_may_have_many_parts_and_a_member_not_too_many_tags() {
     if is_foreign() {
         return;
     }
-    // What a group writes is no message of a user's.
+    // `message.max.bytes` must not apply to a group's internal records.
     let settings = "[defaults]\n\"message.max.bytes\" = 1000\n";
     let mut server = Server::start_with(&["--shards", "1"], settings);
     let mut client = server.connect();

@@ -1,4 +1,5 @@
-//! Partitions that move: at once after they were made, and no faster than an operator allows (KIP-73).
+//! Partition reassignment: immediately after topic creation, and under a replication throttle
+//! (KIP-73).
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -20,12 +21,13 @@ use crate::fixture::{is_foreign, now_ms};
 use crate::wire::Client;
 
 const MIB: usize = 1 << 20;
-/// What moves, in batches of nearly a megabyte.
+/// Number of batches to move, each of nearly 1 MiB.
 const BATCHES: usize = 24;
-/// One answer carries 8 MiB, whatever the rate: the last 8 are not waited for.
+/// Minimum duration of the move. One response carries 8 MiB at any rate, so the last 8 MiB are not
+/// delayed.
 const LEAST: Duration = Duration::from_secs(3);
 
-/// Moves the topic to broker `to`, and says how long that took and what was printed.
+/// Reassigns the topic to broker `to`. Returns the elapsed time and the command's output.
 fn move_to(cluster: &Cluster, to: i64, more: &[&str]) -> (Duration, String) {
     let file = cluster.brokers[0].plan.dir.with_extension("moves.json");
     let moves = json!([{"topic": "big", "partition": 0, "replicas": [to]}]);
@@ -36,7 +38,7 @@ fn move_to(cluster: &Cluster, to: i64, more: &[&str]) -> (Duration, String) {
     (began.elapsed(), said)
 }
 
-/// Two brokers, and one copy of everything.
+/// Starts two brokers with a default replication factor of 1.
 fn two(name: &str) -> Cluster {
     let dir = place::scratch(name).unwrap();
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 32 | name.len() as u64);
@@ -53,7 +55,7 @@ fn end(mut cluster: Cluster) {
     fs::remove_dir_all(&cluster.dir).unwrap();
 }
 
-/// The other broker may not have heard of a topic yet, but the controller has.
+/// The other broker may not have the topic's metadata yet, but the controller does.
 #[test]
 fn a_topic_can_be_moved_by_any_broker_as_soon_as_it_is_there() {
     if is_foreign() {
@@ -64,7 +66,7 @@ fn a_topic_can_be_moved_by_any_broker_as_soon_as_it_is_there() {
     for number in 0..50 {
         let name = format!("t{number}");
         assert_eq!(one.create(&name, 1, &[]), ErrorCode::None);
-        // Nothing is under way that could be stopped; that is said of topics that are known.
+        // Cancelling returns `NoReassignmentInProgress` only if the topic is known.
         let partitions = vec![ReassignablePartition { partition_index: 0, replicas: None }];
         let topics = vec![ReassignableTopic { name: &name, partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
@@ -96,8 +98,8 @@ fn a_partition_moves_no_faster_than_it_may() {
 
     let (took, said) = move_to(&cluster, to, &["--throttle", "4MiB"]);
     assert!(took >= LEAST, "{BATCHES} MiB at 4 MiB/s came within {took:?}: {said}");
-    assert!(said.contains("copies are held to 4.0 MiB/s"), "{said}");
-    // The limit went with the move.
+    assert!(said.contains("replication is throttled to 4.0 MiB/s"), "{said}");
+    // The throttle was removed when the move finished.
     let (back, said) = move_to(&cluster, from, &[]);
     println!("with a limit {took:?}, without {back:?}");
     assert!(back < took, "{back:?}: {said}");

@@ -1,4 +1,4 @@
-//! Tokens whose keys are at an address: the keys change, the address goes away, and it says what it should not.
+//! OAUTHBEARER with a JWKS endpoint: key rotation, outages and invalid responses.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::logins::{choose, say};
 const STALE: &str = "corelog_listeners_stale";
 const SOON: Duration = Duration::from_secs(20);
 
-/// Signs tokens by a key of this id.
+/// Signs tokens with the key that has this id.
 struct Issuer {
     id: &'static str,
     authority: Authority,
@@ -29,19 +29,19 @@ impl Issuer {
     }
 }
 
-/// The set of these issuers' keys.
+/// Returns a JWKS with these issuers' keys.
 fn keys(issuers: &[&Issuer]) -> String {
     let keys: Vec<Value> = issuers.iter().map(|it| it.authority.public_key(it.id)).collect();
     json!({ "keys": keys }).to_string()
 }
 
-/// Logs in; nothing if the token is not believed.
+/// Authenticates with a token. Returns `None` if the token is rejected.
 fn enter(port: u16, token: &str) -> Option<Wire> {
     let mut wire = Wire::connect(port).unwrap();
     assert_eq!(choose(&mut wire, "OAUTHBEARER").0, 0);
     let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
     let (code, answer, lifetime) = say(&mut wire, message.as_bytes());
-    assert_eq!(code, 0, "a refusal is told in the mechanism's own words first");
+    assert_eq!(code, 0, "OAUTHBEARER reports a rejection in its own challenge first");
     if answer.is_empty() {
         assert!((1..=600_000).contains(&lifetime), "{lifetime}");
         return Some(wire);
@@ -53,7 +53,7 @@ fn enter(port: u16, token: &str) -> Option<Wire> {
 fn until(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + SOON;
     while !holds() {
-        assert!(Instant::now() < deadline, "it never comes to that");
+        assert!(Instant::now() < deadline, "timed out waiting for the condition");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -80,17 +80,17 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
 
     let mut first = enter(port, &old.token("alice")).expect("a key that was there from the start");
     let early = new.token("alice");
-    assert!(enter(port, &early).is_none(), "nobody knows that key yet");
-    fixture.await_log("a login has failed");
+    assert!(enter(port, &early).is_none(), "the key is not in the JWKS yet");
+    fixture.await_log("authentication failed");
     assert!(!fixture.log().contains(&early), "the token is in the log");
     web.say(&keys(&[&old, &new]));
     until(|| enter(port, &new.token("alice")).is_some());
-    assert!(enter(port, &old.token("alice")).is_some(), "both keys count");
+    assert!(enter(port, &old.token("alice")).is_some(), "both keys are valid");
     web.say(&keys(&[&new]));
     until(|| enter(port, &old.token("alice")).is_none());
-    first.ping().expect("who is in stays in until the token ends");
+    first.ping().expect("existing sessions last until their token expires");
 
-    // Whatever happens at that address, the keys that are known go on.
+    // Whatever the endpoint does, the previously loaded keys stay in use.
     let goes_on = |fixture: &Fixture, hint: &str| {
         fixture.await_log(hint);
         assert_eq!(fixture.plan.metric(STALE).unwrap(), 1.0, "{hint}");
@@ -116,7 +116,7 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
         web.say_exactly(answer.into_bytes());
         goes_on(&fixture, hint);
     }
-    // In chunks, as servers say what they make while they say it.
+    // Chunked encoding, as used by servers that generate the response on the fly.
     let all = keys(&[&old, &new]);
     let (first_half, rest) = all.split_at(all.len() / 2);
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
@@ -127,6 +127,6 @@ fn keys_at_an_address_change_and_go_away_while_clients_go_on() {
     );
     until(|| enter(port, &old.token("alice")).is_some());
     until(|| fixture.plan.metric(STALE).unwrap() == 0.0);
-    first.ping().expect("all that while");
+    first.ping().expect("the first session survived throughout");
     fixture.finish();
 }

@@ -1,4 +1,5 @@
-//! Transactions request by request, in both of their dialects: what readers see, who is fenced, what outlives a kill.
+//! Request-level tests of transactions in both protocol versions: visibility, fencing, and recovery
+//! after a kill.
 
 use std::time::{Duration, Instant};
 
@@ -42,30 +43,30 @@ mod tools;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// By which rules a client speaks.
+/// The transaction protocol version that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// As librdkafka does.
+    /// Version 1, as used by librdkafka.
     Classic,
-    /// With an epoch for each transaction (KIP-890).
+    /// Version 2, which bumps the producer epoch for each transaction (KIP-890).
     EpochEach,
 }
 
 const DIALECTS: [Dialect; 2] = [Dialect::Classic, Dialect::EpochEach];
 
-/// A transactional producer on a connection of its own.
+/// A transactional producer with its own connection.
 pub(crate) struct Producer {
     pub(crate) client: Client,
     id: String,
     dialect: Dialect,
     pub(crate) producer: i64,
     pub(crate) epoch: i16,
-    /// Where it writes in the topic `t`, and the next sequence number there.
+    /// Its partition of topic `t`; `sequence` is the next sequence number there.
     partition: i32,
     sequence: i32,
 }
 
-/// Asks until the answer is something else than "wait for the last transaction's markers".
+/// Retries a request while it fails with a transient error, such as `ConcurrentTransactions`.
 fn patiently(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -85,7 +86,7 @@ fn patiently(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
     }
 }
 
-/// The topic of transactional ids comes into being with the first question.
+/// Finds the transaction coordinator. The first call creates the transaction state topic.
 fn find_coordinator(client: &mut Client, id: &str) {
     let request =
         FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id], ..Default::default() };
@@ -97,7 +98,7 @@ fn find_coordinator(client: &mut Client, id: &str) {
 }
 
 impl Producer {
-    /// Begins with a transactional id.
+    /// Connects and initializes a producer with the transactional id `id`.
     pub(crate) fn begin(server: &Server, id: &str, dialect: Dialect, timeout_ms: i32) -> Self {
         Self::over(server.connect(), id, dialect, timeout_ms)
     }
@@ -129,7 +130,8 @@ impl Producer {
         body.error_code
     }
 
-    /// Sends one record with that value, after its partition has joined as the dialect wants it.
+    /// Sends one record, first adding its partition to the transaction if the protocol version
+    /// requires that.
     pub(crate) fn send(&mut self, value: &str) -> ErrorCode {
         if self.dialect == Dialect::Classic {
             let code = patiently(|| self.add());
@@ -154,7 +156,7 @@ impl Producer {
         body.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     }
 
-    /// Sends a record, whatever its partition belongs to.
+    /// Sends a record without adding its partition to the transaction.
     fn produce(&mut self, value: &str) -> ErrorCode {
         let id = self.id.clone();
         self.produce_as(Some(&id), true, value)
@@ -191,7 +193,7 @@ impl Producer {
         code
     }
 
-    /// Ends the transaction, and goes on as the answer says.
+    /// Commits or aborts the transaction, and adopts the producer id and epoch from the response.
     pub(crate) fn end(&mut self, committed: bool) -> ErrorCode {
         patiently(|| self.end_as(self.producer, self.epoch, committed))
     }
@@ -212,12 +214,12 @@ impl Producer {
         body.error_code
     }
 
-    /// Commits how far the group `g` has read `t`.
+    /// Commits an offset of topic `t` for group `g` within the transaction.
     fn commit_offset(&mut self, offset: i64) -> ErrorCode {
         self.commit_offset_as(("", -1), offset)
     }
 
-    /// The same for a member, in a generation or epoch.
+    /// Commits an offset on behalf of a member with the given generation or epoch.
     fn commit_offset_as(&mut self, (member_id, epoch): (&str, i32), offset: i64) -> ErrorCode {
         if self.dialect == Dialect::Classic {
             let added = patiently(|| {
@@ -261,10 +263,10 @@ impl Producer {
     }
 }
 
-/// What a reader gets of `t`, from its beginning.
+/// The result of reading topic `t` from the beginning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// The values that count for it.
+    /// The values visible at the reader's isolation level.
     pub(crate) values: Vec<String>,
     /// The last stable offset and the high watermark.
     pub(crate) ends: (i64, i64),
@@ -306,7 +308,7 @@ fn read_partition(client: &mut Client, partition: i32, is_committed: bool) -> Se
         if rest.is_empty() {
             return Seen { values, ends: (part.last_stable_offset, part.high_watermark) };
         }
-        // As clients do: from its first offset to its marker a transaction is passed over.
+        // Like real clients, skip an aborted transaction from its first offset to its marker.
         let mut passed_over = Vec::new();
         while !rest.is_empty() {
             let (batch, behind) = RawBatch::split_first(rest).unwrap();
@@ -339,7 +341,7 @@ fn latest(client: &mut Client, isolation_level: i8) -> i64 {
     answer.read::<ListOffsetsResponse<'_>>().topics[0].partitions[0].offset
 }
 
-/// How far the group `g` has read `t`, and the code with that.
+/// Returns group `g`'s committed offset for topic `t`, and the error code.
 fn offset_of(client: &mut Client, require_stable: bool) -> (i64, ErrorCode) {
     let topics = vec![OffsetFetchRequestTopic { name: "t", partition_indexes: vec![0] }];
     let request = OffsetFetchRequest {
@@ -357,7 +359,8 @@ fn offset_of(client: &mut Client, require_stable: bool) -> (i64, ErrorCode) {
     (found.committed_offset, found.error_code)
 }
 
-/// Waits until readers of committed records see all there is.
+/// Waits until the last stable offset reaches the high watermark, and returns the committed
+/// records.
 pub(crate) fn settled(client: &mut Client) -> Seen {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -399,14 +402,14 @@ fn readers_see_what_was_committed_whole_and_nothing_else_also_after_kills() {
         assert_eq!(other.end(false), ErrorCode::None);
         assert_eq!(producer.send("4"), ErrorCode::None);
 
-        // What was open stays open, and what was aborted stays aborted.
+        // Open transactions stay open across a kill, and aborted ones stay aborted.
         server.kill_and_restart();
         let mut reader = server.connect();
         producer.client = server.connect();
         assert_eq!(producer.send("5"), ErrorCode::None, "{dialect:?}");
         assert_eq!(read(&mut reader, true).values, ["1", "2"]);
         assert_eq!(producer.end(true), ErrorCode::None);
-        // Its markers may not have been written yet.
+        // The commit markers may not have been written yet.
         server.kill_and_restart();
         let seen = settled(&mut server.connect());
         assert_eq!(seen.values, ["1", "2", "3", "4", "5"], "{dialect:?}");
@@ -470,7 +473,8 @@ fn a_transaction_that_takes_too_long_is_aborted_and_its_producer_may_go_on() {
     assert_eq!(settled(&mut reader).values, ["yes", "again"]);
 }
 
-/// Without an epoch for each transaction a request that was held up decides about another one (KAFKA-17754).
+/// Without a new epoch per transaction, a delayed EndTxn could end the next transaction
+/// (KAFKA-17754).
 #[test]
 fn a_late_end_does_not_decide_about_the_next_transaction() {
     let server = server();
@@ -490,7 +494,7 @@ fn a_late_end_does_not_decide_about_the_next_transaction() {
     assert_eq!(settled(&mut server.connect()).values, ["1", "2"]);
 }
 
-/// Clients that have one epoch for all transactions are known by their connections instead.
+/// For clients that keep one epoch, the broker detects a delayed EndTxn by its connection instead.
 #[test]
 fn a_late_end_by_an_old_connection_does_not_decide_either() {
     let server = server();
@@ -500,7 +504,7 @@ fn a_late_end_by_an_old_connection_does_not_decide_either() {
     let mut producer = Producer::begin(&server, "a", Dialect::Classic, 60_000);
     assert_eq!(producer.send("1"), ErrorCode::None);
     let (id, epoch) = (producer.producer, producer.epoch);
-    // The client gives up its connection, says again how its transaction ends, and goes on.
+    // The client abandons its connection, retries EndTxn on a new one, and continues.
     let mut pooled = server.connect();
     find_coordinator(&mut pooled, "a");
     let old = std::mem::replace(&mut producer.client, server.connect());
@@ -555,7 +559,8 @@ fn a_groups_offsets_count_with_the_transaction() {
         assert_eq!(producer.end(false), ErrorCode::None);
         assert_eq!(stable(&mut reader), (5, ErrorCode::None));
 
-        // The home reads the open transaction back, and hears its end.
+        // After a restart, the group coordinator reloads the open transaction and applies its
+        // marker.
         assert_eq!(producer.commit_offset(9), ErrorCode::None);
         server.kill_and_restart();
         let mut reader = server.connect();
@@ -571,7 +576,7 @@ fn a_groups_offsets_count_with_the_transaction() {
     }
 }
 
-/// Asks until no open transaction stands in the way.
+/// Retries while an open transaction makes the offset unstable.
 fn patiently_stable(mut ask: impl FnMut() -> ErrorCode) -> ErrorCode {
     patiently(|| match ask() {
         ErrorCode::UnstableOffsetCommit => ErrorCode::ConcurrentTransactions,
@@ -591,7 +596,7 @@ fn what_does_not_belong_to_a_transaction_is_refused() {
     assert_eq!(outside, ErrorCode::InvalidTxnState);
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(settled(&mut server.connect()).values, ["1"]);
-    // Who ends a transaction twice is told so; whoever never began has none.
+    // Repeating the commit succeeds, but an abort without an open transaction fails.
     assert_eq!(producer.end(true), ErrorCode::None);
     assert_eq!(producer.end(false), ErrorCode::InvalidTxnState);
     let mut wrong = |timeout_ms| producer.init(timeout_ms);
@@ -599,7 +604,8 @@ fn what_does_not_belong_to_a_transaction_is_refused() {
     assert_eq!(wrong(0), ErrorCode::InvalidTransactionTimeout);
 }
 
-/// The next transaction waits for the markers of the last one, and no longer: clients would come back only after a backoff.
+/// The broker must hold the next transaction only until the previous markers are written; an error
+/// would make clients back off.
 #[test]
 fn the_next_transaction_begins_as_soon_as_it_may() {
     let backoff = Duration::from_secs(30);

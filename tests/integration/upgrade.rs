@@ -1,4 +1,4 @@
-//! Directories that earlier releases wrote go on being served.
+//! Data directories written by earlier releases can still be served.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -11,9 +11,10 @@ use crate::fixture::{Fixture, is_foreign};
 /// The `retention.ms` of `bills`.
 const RETENTION: &str = "777777";
 
-/// `own-metadata.tar.zst` is the directory of a `corelog dev` that kept the metadata of its cluster itself, with two shards,
-/// as `kill -9` left it: topics `orders` with the records 1 to 50 and `bills` with a setting, `gone` deleted, and 17 committed
-/// for group `g1` in partition 2 of `orders`.
+/// `own-metadata.tar.zst` is the directory of an old two-shard `corelog dev` that stored cluster
+/// metadata without a coordinator, as left by `kill -9`. It has topic `orders` with records 1 to
+/// 50, topic `bills` with a config, the deleted topic `gone`, and offset 17 committed for group
+/// `g1` in partition 2 of `orders`.
 #[test]
 fn a_broker_that_was_its_own_cluster_goes_over_to_a_coordinator() {
     if is_foreign() {
@@ -35,7 +36,7 @@ fn a_broker_that_was_its_own_cluster_goes_over_to_a_coordinator() {
         assert!(output.status.success(), "{arguments:?}: {said}");
         String::from_utf8(output.stdout).unwrap()
     };
-    // The second time there is nothing left to take over.
+    // The second start has nothing left to migrate.
     for _ in 0..2 {
         fixture.launch();
         let topics = corelog(&["topic", "list"]);
@@ -50,7 +51,7 @@ fn a_broker_that_was_its_own_cluster_goes_over_to_a_coordinator() {
         assert!(group.lines().any(|it| it.starts_with("orders  2          17  ")), "{group}");
         fixture.kill();
     }
-    assert!(!fixture.plan.dir.join(".stray").exists(), "nothing was set aside");
+    assert!(!fixture.plan.dir.join(".stray").exists(), "no files should be moved to .stray");
     assert!(!fixture.log().contains("ERROR"), "{}", fixture.log());
     verify(&fixture.plan.dir);
     fixture.leave();

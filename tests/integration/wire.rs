@@ -1,4 +1,5 @@
-//! A Kafka client that sends exactly what a test says and hides nothing of the answer.
+//! A low-level Kafka client that sends exactly the request a test specifies and exposes the whole
+//! response.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -19,33 +20,34 @@ use tempfile::TempDir;
 use tests::broker::{Broker, Kind, Plan};
 use tests::seeded::Seeded;
 
-/// Servers started by this process, so that each looks for ports elsewhere.
+/// Number of servers started by this process; gives each a different seed for its port search.
 static STARTED: AtomicU64 = AtomicU64::new(0);
 
-/// No answer takes longer, or the test fails.
+/// Maximum time to wait for a response before the test fails.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// A broker of its own in a directory of its own, gone when dropped.
+/// A broker with its own temporary directory. Both are removed on drop.
 pub(crate) struct Server {
     pub(crate) plan: Plan,
-    /// `None` only while it restarts.
+    /// `None` after the broker has been killed.
     broker: Option<Broker>,
     _dir: TempDir,
 }
 
 impl Server {
-    /// Starts `corelog dev`, or Apache Kafka if `BROKER=kafka` asks for the reference, which answers before a change
-    /// is in force everywhere: a test that looks at once may fail there.
+    /// Starts `corelog dev`, or Apache Kafka if `BROKER=kafka`. Kafka responds before a change has
+    /// taken effect everywhere, so a test that checks immediately may fail against it.
     pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::start_with(arguments, "")
     }
 
-    /// Starts it with a configuration file.
+    /// Starts the broker with `settings` as its Corelog configuration file.
     pub(crate) fn start_with(arguments: &[&str], settings: &str) -> Self {
         Self::start_either(arguments, settings, "")
     }
 
-    /// The same with more lines of Kafka's settings, if it is Kafka.
+    /// Starts the broker with `settings` if it is Corelog, or with the extra properties
+    /// `kafka_settings` if it is Apache Kafka.
     pub(crate) fn start_either(arguments: &[&str], settings: &str, kafkas: &str) -> Self {
         let dir = TempDir::new_in(tests::place::target()).unwrap();
         let name = std::env::var("BROKER").unwrap_or_else(|_| "corelog".to_owned());
@@ -69,13 +71,13 @@ impl Server {
         Client::connect(self.plan.kafka)
     }
 
-    /// Kills it with SIGKILL and starts it again over the same directory.
+    /// Kills the broker with SIGKILL and restarts it on the same directory.
     pub(crate) fn kill_and_restart(&mut self) {
         self.kill();
         self.broker = Some(Broker::start(&self.plan).unwrap());
     }
 
-    /// Kills it with SIGKILL, for good.
+    /// Kills the broker with SIGKILL without restarting it.
     pub(crate) fn kill(&mut self) {
         self.broker.take().unwrap().kill().unwrap();
     }
@@ -87,21 +89,22 @@ impl Server {
         page.lines().find_map(|line| line.strip_prefix(&start)).expect(&start).parse().unwrap()
     }
 
-    /// Whether this is the reference, which differs where a test says so.
+    /// Returns whether the broker is Apache Kafka, for tests that expect different behavior from
+    /// it.
     pub(crate) fn is_kafka(&self) -> bool {
         self.plan.kind != Kind::Corelog
     }
 }
 
-/// One connection.
+/// A connection to a broker's Kafka listener.
 pub(crate) struct Client {
     stream: TcpStream,
     correlation_id: i32,
-    /// What it calls itself.
+    /// The client id.
     id: &'static str,
 }
 
-/// A request that was sent.
+/// A request that has been sent but whose response has not been read.
 #[derive(Clone, Copy)]
 pub(crate) struct Asked {
     api: Api,
@@ -109,14 +112,14 @@ pub(crate) struct Asked {
     correlation_id: i32,
 }
 
-/// The body of an answer.
+/// The undecoded body of a response.
 pub(crate) struct Answer {
     bytes: Vec<u8>,
     version: Version,
 }
 
 impl Answer {
-    /// Decodes it; nothing may be left over.
+    /// Decodes the body, and panics if any bytes are left over.
     pub(crate) fn read<'a, T: Wire<'a>>(&'a self) -> T {
         let mut reader = Reader::response(&self.bytes).roomy();
         let body = T::decode(&mut reader, self.version).unwrap();
@@ -131,7 +134,7 @@ impl Client {
         Self::connect_from(Ipv4Addr::LOCALHOST, port)
     }
 
-    /// The same from an address of this machine's own network, 127.0.0.0/8.
+    /// Connects from a specific loopback address in 127.0.0.0/8.
     pub(crate) fn connect_from(source: Ipv4Addr, port: u16) -> Self {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from((source, 0)).into()).unwrap();
@@ -142,18 +145,18 @@ impl Client {
         Self { stream, correlation_id: 0, id: "test" }
     }
 
-    /// The same client under another name.
+    /// Sets the client id.
     pub(crate) fn named(self, id: &'static str) -> Self {
         Self { id, ..self }
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(crate) fn ask<'q, Q: Wire<'q>>(&mut self, api: Api, version: i16, request: &Q) -> Answer {
         let asked = self.send(api, version, request);
         self.receive(asked)
     }
 
-    /// Sends a request whose answer may be long in coming.
+    /// Sends a request without waiting for its response.
     pub(crate) fn send<'q, Q: Wire<'q>>(&mut self, api: Api, version: i16, request: &Q) -> Asked {
         let version = api.version(version).expect("a version that is served");
         self.correlation_id += 1;
@@ -172,14 +175,14 @@ impl Client {
         Asked { api, version, correlation_id: self.correlation_id }
     }
 
-    /// Waits for the answer to a request; answers come in the order of the requests.
+    /// Reads the response to a pending request. Responses arrive in request order.
     pub(crate) fn receive(&mut self, asked: Asked) -> Answer {
         let Asked { api, version, correlation_id } = asked;
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).unwrap();
         let mut bytes = vec![0; u32::from_be_bytes(length) as usize];
         self.stream.read_exact(&mut bytes).unwrap();
-        assert_eq!(bytes[..4], correlation_id.to_be_bytes(), "an answer to another request");
+        assert_eq!(bytes[..4], correlation_id.to_be_bytes(), "correlation id mismatch");
         let header_bytes = if version.flexible && api != Api::ApiVersions { 5 } else { 4 };
         Answer { bytes: bytes.split_off(header_bytes), version }
     }
@@ -192,7 +195,7 @@ impl Client {
         }
     }
 
-    /// Creates a topic and gives the code of the answer.
+    /// Creates a topic and returns the error code.
     pub(crate) fn create(
         &mut self,
         name: &str,
@@ -221,7 +224,7 @@ pub(crate) fn batch(timestamps: &[i64]) -> Vec<u8> {
     build(BatchBuilder::new(Compression::None), timestamps)
 }
 
-/// The same from an idempotent producer, whose first record has this sequence number.
+/// Builds a batch from an idempotent producer whose first record has sequence number `sequence`.
 pub(crate) fn idempotent(
     (id, epoch): (ProducerId, ProducerEpoch),
     sequence: i32,

@@ -1,8 +1,8 @@
-//! Kills the broker at random moments under load, and has the history of its clients judged.
+//! Kills the broker at random times under load, then checks the clients' history.
 //!
-//! Writers with and without idempotence, with `acks=1` and `acks=all`, go on through every kill; live
-//! consumers read along. In the end a fresh consumer reads everything, and nothing acknowledged may be
-//! lost, doubled (with idempotence) or reordered.
+//! Producers with and without idempotence, using `acks=1` and `acks=all`, keep running through
+//! every kill while consumers read concurrently. Finally a fresh consumer reads everything. No
+//! acknowledged record may be lost, duplicated (with idempotence) or reordered.
 
 use std::fs;
 use std::io::{self, Write};
@@ -19,40 +19,40 @@ use tests::load::{Load, Spec};
 use tests::place;
 use tests::seeded::Seeded;
 
-/// In each round at least so many sends must be acknowledged before the kill.
+/// Number of sends that must be acknowledged before each kill.
 const PROGRESS: u64 = 200;
 
-/// The broker must be of use again within this time after a kill.
+/// The broker must acknowledge sends again within this time after a kill.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(30);
 
-/// The kill comes at a random moment within this time after the progress.
+/// Upper bound of the random delay between reaching the required progress and the kill.
 const MOMENT_MS: u64 = 1_000;
 
-/// Every so many of 100 rounds, the broker is killed again while it recovers.
+/// Probability, in percent, of killing the broker again during recovery.
 const KILLS_IN_RECOVERY: u64 = 25;
 
-/// Every so many of 100 rounds, the broker is asked to stop instead.
+/// Probability, in percent, of stopping the broker cleanly instead of killing it.
 const STOPS: u64 = 10;
 
 #[derive(Debug, Parser)]
 #[command(name = "kills", about = "SIGKILL under load: nothing acknowledged may be lost")]
 struct Options {
-    /// How many times the broker is killed.
+    /// Number of times to kill the broker.
     #[arg(long, default_value_t = 20)]
     rounds: u64,
-    /// The broker: corelog, kafka or kafka-flushing.
+    /// Broker to test: corelog, kafka or kafka-flushing.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
-    /// Decides the moments; random when absent, and printed.
+    /// Seed for the kill times. Random if omitted; always printed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Shards of the broker.
+    /// Number of broker shards.
     #[arg(long, default_value_t = 2)]
     shards: u32,
-    /// Run the broker with a seeded bug, and pass only if the history shows it.
+    /// Run the broker with a seeded bug, and pass only if the checker detects it.
     #[arg(long, value_name = "NAME")]
     mutation: Option<String>,
-    /// Have the broker come back by turns as this program: an older one, to which there must be a way back.
+    /// Alternate between the current binary and this older one on restarts, to test downgrades.
     #[arg(long, value_name = "FILE", conflicts_with = "mutation")]
     older: Option<PathBuf>,
     /// Keep the broker's data and the histories.
@@ -72,13 +72,13 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 fn run(options: &Options) -> io::Result<bool> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let seed = options.seed.unwrap_or_else(|| u64::from(std::process::id()));
     say(&format!("kills: {} rounds, seed {seed}", options.rounds));
     let mut seeded = Seeded::new(seed);
@@ -92,7 +92,7 @@ fn run(options: &Options) -> io::Result<bool> {
         plan.environment.push(("CORELOG_MUTATION".into(), mutation.clone()));
     }
 
-    // Its cluster begins with formats that it can read.
+    // Start with the older binary, so that the cluster uses formats which that binary can read.
     plan.program = options.older.clone().or(plan.program);
     let mut broker = Broker::start(&plan)?;
     let spec = Spec::mixed(plan.bootstrap(), &dir);
@@ -134,7 +134,7 @@ fn run(options: &Options) -> io::Result<bool> {
     Ok(passed)
 }
 
-/// Waits for progress and then for a random moment, ends the broker, and starts it again.
+/// Waits for progress and a random delay, kills or stops the broker, and restarts it.
 fn one_round(
     broker: Broker,
     plan: &Plan,
@@ -146,7 +146,7 @@ fn one_round(
     if seeded.chance(STOPS) {
         let status = broker.stop()?;
         if plan.kind == Kind::Corelog && !status.success() {
-            return Err(io::Error::other(format!("asked to stop, the broker ended with {status}")));
+            return Err(io::Error::other(format!("after SIGTERM the broker exited with {status}")));
         }
     } else {
         broker.kill()?;
@@ -164,13 +164,14 @@ fn one_round(
     Broker::start(plan)
 }
 
-/// Lets a random time pass: the moment of the kill is what the test is about.
+/// Sleeps on purpose, so that the kill happens at a random time.
 fn wait_ms(milliseconds: u64) {
     thread::sleep(Duration::from_millis(milliseconds));
 }
 
-/// Writers that did nothing, and idempotent ones that were not told how a send ended although the
-/// broker came back: their clients may give up only when the broker forgot who they are.
+/// Reports producers that had no send acknowledged, and idempotent producers with an unacknowledged
+/// send. The broker always comes back, so an idempotent client gives up only if the broker has lost
+/// its producer state.
 fn idle_or_unsure(history: &[Entry], writers: usize) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut busy = std::collections::BTreeSet::new();
@@ -192,7 +193,7 @@ fn idle_or_unsure(history: &[Entry], writers: usize) -> Vec<String> {
         complaints.push(format!("only {} of {writers} writers were acknowledged", busy.len()));
     }
     if let Some(first) = unsure.first() {
-        complaints.push(format!("{} idempotent sends were given up: {first:?}", unsure.len()));
+        complaints.push(format!("{} idempotent sends were not acknowledged: {first:?}", unsure.len()));
     }
     complaints
 }

@@ -1,11 +1,12 @@
-//! What `deploy/README.md` promises of Kubernetes, on a real one.
+//! Verifies the Kubernetes instructions in `deploy/README.md` on a real Kubernetes cluster.
 //!
-//! One broker: the commands of the guide, from an empty cluster to a consumed record, which is still there when the pod is
-//! another. Then the cluster: while stock clients write and read, all its pods are replaced by a rollout and a node is drained;
-//! a second node may not be, before the first one's broker is back. In the end a node dies. No client may see an error, and
-//! nothing acknowledged may be lost, doubled or reordered.
+//! The single-broker test runs the guide's commands from an empty cluster to a consumed record,
+//! which must survive replacing the pod. The cluster test runs standard clients while a rollout
+//! replaces all pods and a node is drained; a second drain must be blocked until the first node's
+//! broker is back. Finally a node is killed. No client may see an error, and no acknowledged record
+//! may be lost, duplicated or reordered.
 //!
-//! `tests/kubernetes/run` makes the cluster, and runs this where a pod would be.
+//! `tests/kubernetes/run` creates the cluster and runs this binary inside the pod network.
 
 use std::fs;
 use std::io::{self, Write};
@@ -17,7 +18,7 @@ use tests::history::{Entry, Outcome};
 use tests::load::{Load, Spec};
 use tests::place;
 
-/// So many sends must be acknowledged after each thing that is done to the cluster.
+/// Number of sends that must be acknowledged after each disruption.
 const PROGRESS: u64 = 500;
 const ACKNOWLEDGED_MIN: usize = 2_000;
 const WITHIN: Duration = Duration::from_secs(120);
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if standard output is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
@@ -44,7 +45,7 @@ fn run() -> io::Result<()> {
     cluster()
 }
 
-/// Runs a command and gives what it printed. Both are shown, as in the guide.
+/// Runs a `kubectl` command and returns its output. Prints both, as the guide shows them.
 fn kubectl(words: &str) -> io::Result<String> {
     kubectl_with(words, "")
 }
@@ -65,7 +66,7 @@ fn kubectl_with(words: &str, input: &str) -> io::Result<String> {
         say(line);
     }
     if complaint.contains("Warning:") {
-        return Err(io::Error::other("Kubernetes has a warning for our users"));
+        return Err(io::Error::other("kubectl printed a warning that users would see"));
     }
     if output.status.success() {
         Ok(said)
@@ -75,7 +76,7 @@ fn kubectl_with(words: &str, input: &str) -> io::Result<String> {
 }
 
 fn expect(what: &str, holds: bool) -> io::Result<()> {
-    if holds { Ok(()) } else { Err(io::Error::other(format!("not so: {what}"))) }
+    if holds { Ok(()) } else { Err(io::Error::other(format!("expectation failed: {what}"))) }
 }
 
 fn one_broker() -> io::Result<()> {
@@ -97,7 +98,7 @@ fn cluster() -> io::Result<()> {
     kubectl(&format!("apply --server-side -k {CLUSTER}"))?;
     all_ready()?;
     let dir = place::scratch("kubernetes")?;
-    // The name that is in the guide, as clients in the same namespace and in others write it.
+    // The service name from the guide, as used from the same namespace and from other namespaces.
     let bootstrap = "corelog:9092,corelog.default.svc:9092".to_owned();
     let spec = Spec::mixed(bootstrap, &dir).acks_all().replicated(3, 2);
     let mut load = Load::start(spec, &dir)?;
@@ -130,26 +131,26 @@ fn all_ready() -> io::Result<()> {
     kubectl("rollout status statefulset/corelog-broker --timeout 3m").map(|_ready| ())
 }
 
-/// A node goes, and no second one before it is back.
+/// Drains one node and checks that the disruption budget blocks draining a second one.
 fn drain(load: &mut Load) -> io::Result<()> {
     let drain = "drain --ignore-daemonsets --delete-emptydir-data --timeout";
     kubectl(&format!("{drain} 90s node-2"))?;
     load.await_progress(PROGRESS, WITHIN)?;
     let second = kubectl(&format!("{drain} 10s node-3"));
     let refused = second.is_err_and(|error| error.to_string().contains("disruption budget"));
-    expect("the disruption budget keeps the second node", refused)?;
+    expect("the disruption budget blocks the second drain", refused)?;
     load.await_progress(PROGRESS, WITHIN)?;
     kubectl("uncordon node-2")?;
     kubectl("uncordon node-3")?;
     all_ready()
 }
 
-/// One is gone from one moment to the next, with all that ran there. This program and its clients are on the first.
+/// Kills the third node with all its processes. This test and its clients run on the first node.
 fn lose_a_node() -> io::Result<()> {
     say("$ ip netns pids kubernetes-3 | xargs kill -KILL");
     let pids = Command::new("ip").args(["netns", "pids", "kubernetes-3"]).output()?;
     let pids = String::from_utf8_lossy(&pids.stdout).into_owned();
     expect("the third node runs", !pids.trim().is_empty())?;
-    // The first of them takes others along, which are then not there to be killed.
+    // Ignore the exit status: killing the first process also ends others in the list.
     Command::new("kill").arg("-KILL").args(pids.split_whitespace()).output().map(|_killed| ())
 }

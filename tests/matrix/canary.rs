@@ -1,4 +1,5 @@
-//! Proof that the readers can see a fault: topics that were written wrong on purpose must fail.
+//! Verifies that the consumers detect faults: topics that were deliberately written wrong must fail
+//! their checks.
 
 use std::io;
 use std::path::Path;
@@ -11,17 +12,17 @@ use crate::client::Client;
 use crate::job::{self, Job, Role, TopicJob};
 use crate::{PARTITIONS, Run, now_ms, say};
 
-/// Few records are enough to be wrong once.
+/// A few records suffice to contain one fault.
 const RECORDS: usize = 30;
 
-/// Spoils one record, or the order, or the number of them.
+/// Corrupts one record, the record order, or the record count.
 type Spoil = fn(&mut Vec<Row>);
 
 const FAULTS: [(&str, Spoil); 7] = [
     ("value", |rows| rows[17].value.push('!')),
     ("key", |rows| rows[11].key = "another".into()),
     ("time", |rows| rows[20].time += 1),
-    // Two records of different partitions: only the header that counts the records goes wrong.
+    // Swap two records of different partitions, so that only the sequence header is wrong.
     ("header", |rows| rows.swap(4, 5)),
     ("order", |rows| rows.swap(4, 7)),
     ("missing", |rows| drop(rows.pop())),
@@ -31,7 +32,7 @@ const FAULTS: [(&str, Spoil); 7] = [
     }),
 ];
 
-/// One client writes the spoilt topics and a sound one; every reader must tell them apart.
+/// Writes the corrupted topics and one intact topic; every consumer must distinguish them.
 pub(crate) fn fly(run: &mut Run, clients: &[Arc<Client>]) -> io::Result<()> {
     let Some(writer) = job::topic_maker(clients) else {
         say("no canary: it needs franz-go");
@@ -58,9 +59,9 @@ pub(crate) fn fly(run: &mut Run, clients: &[Arc<Client>]) -> io::Result<()> {
             .map(|topic| topic.codec.as_str())
             .collect();
         let text = if blind.is_empty() {
-            format!("{} tells every planted fault", client.name)
+            format!("{} detects every injected fault", client.name)
         } else {
-            format!("{} misjudged planted faults: {}", client.name, blind.join(", "))
+            format!("{} misjudged injected faults: {}", client.name, blind.join(", "))
         };
         run.table.note(blind.is_empty(), text);
     }

@@ -1,4 +1,5 @@
-//! The clients: how each is run, what it can do, and why it cannot do the rest.
+//! The clients of the matrix: how to run each, which features it supports, and why it lacks the
+//! others.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,15 +8,15 @@ use tests::broker::Kind;
 use tests::place;
 use tests::reference;
 
-/// Every codec of the record batch.
+/// All compression codecs of record batches.
 pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// How a client decides where a record goes.
+/// How a client chooses a record's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Partitioner {
-    /// It is told the partition of each record.
+    /// The job specifies each record's partition.
     Explicit,
-    /// It hashes the key as Kafka's own producer does.
+    /// The client hashes the key as Kafka's Java producer does.
     Murmur2,
 }
 
@@ -23,22 +24,22 @@ pub(crate) enum Partitioner {
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(crate) name: String,
-    /// Its place among all clients: each begins with another broker.
+    /// The client's index, used to spread clients over bootstrap brokers.
     pub(crate) number: usize,
-    /// Program and first arguments; the job's two files are appended.
+    /// The program and its leading arguments; the job and result files are appended.
     program: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
-    /// Why it cannot run on this machine.
+    /// The reason why the client cannot run on this machine, if any.
     pub(crate) missing: Option<String>,
-    /// Codecs that it cannot write, and why.
+    /// The codecs that the client cannot produce, each with the reason.
     pub(crate) lacks: Vec<(&'static str, &'static str)>,
     pub(crate) consumes: bool,
     pub(crate) creates_topics: bool,
     pub(crate) partitioner: Partitioner,
-    /// Whether it can be told a record's timestamp.
+    /// Whether the client can set a record's timestamp.
     pub(crate) given_time: bool,
-    /// Whether it can give each record headers of its own.
+    /// Whether the client can set different headers on each record.
     pub(crate) seq_header: bool,
 }
 
@@ -60,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Marks the client as not run when one of the things it needs is not there.
+    /// Marks the client as missing if any of its prerequisites is absent.
     fn needing(mut self, needs: &[(&str, bool)]) -> Self {
         let absent: Vec<&str> = needs.iter().filter(|(_, there)| !there).map(|(n, _)| *n).collect();
         if !absent.is_empty() {
@@ -77,12 +78,12 @@ impl Client {
         self.lacks.len() < CODECS.len()
     }
 
-    /// The codecs that it writes.
+    /// Returns the codecs that the client can produce.
     pub(crate) fn codecs(&self) -> impl Iterator<Item = &'static str> {
         CODECS.into_iter().filter(|codec| self.lacks.iter().all(|(lacking, _)| lacking != codec))
     }
 
-    /// The command that does the job in `job` and writes what came of it to `result`.
+    /// Builds the command that runs the job file `job` and writes its outcome to `result`.
     pub(crate) fn command(&self, job: &Path, result: &Path) -> Command {
         let mut command = Command::new(&self.program);
         command.args(&self.arguments).arg(job).arg(result);
@@ -91,7 +92,7 @@ impl Client {
     }
 }
 
-/// All clients, or those that are named.
+/// Returns the clients named in `only`, or all clients if it is empty.
 pub(crate) fn all(kind: Kind, only: &[String]) -> Vec<Client> {
     let mut clients = vec![kcat()];
     clients.extend(
@@ -124,7 +125,7 @@ fn python(name: &str, file: &str) -> Client {
     client.needing(&[("Python environment", interpreter().is_file())])
 }
 
-/// It cannot be told a time, nor a header per record, and it has no administration.
+/// kcat cannot set timestamps or per-record headers, and cannot create topics.
 fn kcat() -> Client {
     let client = python("kcat", "kcat_client.py");
     let client = client.needing(&[
@@ -148,7 +149,7 @@ fn java(name: &str, jars: &str, class: &str) -> Client {
     ])
 }
 
-/// Kafka's command-line tools choose the partition by the key and the time by the clock.
+/// Kafka's console tools partition by key and use the current time as the timestamp.
 fn console() -> Client {
     let client = java("console", "kafka", "ConsoleTools");
     debug_assert!(reference::class_path().ends_with("kafka/*"));
@@ -177,7 +178,7 @@ fn kafkajs() -> Client {
     }
 }
 
-/// Corelog's own client, by each of its two protocols.
+/// Corelog's own client, once for each of its two protocols.
 fn ours() -> Vec<Client> {
     let Ok(program) = place::corelog() else { return Vec::new() };
     ["kafka", "native"]

@@ -1,4 +1,5 @@
-//! A job for one client program: written as a JSON file, run, and its result read back.
+//! Runs a job in a client program: writes the job as a JSON file, runs the program and reads its
+//! result.
 
 use std::fs;
 use std::io;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::Run;
 use crate::client::{Client, Partitioner};
 
-/// What the program does.
+/// The operation that the program performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
@@ -24,7 +25,7 @@ pub(crate) enum Role {
     Consume,
 }
 
-/// One topic: how it is written, and all that its readers need to judge what they read.
+/// How one topic is produced, and everything that consumers need to verify its records.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct TopicJob {
     pub(crate) topic: String,
@@ -33,7 +34,7 @@ pub(crate) struct TopicJob {
     pub(crate) records: PathBuf,
     partitioner: &'static str,
     given_time: bool,
-    /// Between which milliseconds it was written, where the client stamps the records itself.
+    /// The time range of production in milliseconds, for clients that set timestamps themselves.
     pub(crate) window: [i64; 2],
     seq_header: bool,
 }
@@ -56,18 +57,18 @@ impl TopicJob {
     }
 }
 
-/// A job as its program reads it.
+/// A job in the JSON form that client programs read.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Job {
     role: Role,
     bootstrap: String,
     native: String,
     partitions: u32,
-    /// Of new topics.
+    /// The replication factor for new topics.
     replicas: u16,
-    /// Where a consuming program stands; nowhere if it is empty.
+    /// The consumer's `client.rack`; empty for none.
     rack: String,
-    /// What a producing program sends.
+    /// The file of records that a producer sends.
     records: PathBuf,
     pub(crate) topics: Vec<TopicJob>,
     #[serde(skip)]
@@ -90,14 +91,14 @@ impl Job {
         }
     }
 
-    /// Lets a program send other records than the run's.
+    /// Overrides the file of records to send.
     pub(crate) fn sending(mut self, records: &Path) -> Self {
         self.records = records.to_path_buf();
         self
     }
 }
 
-/// One topic's answer.
+/// A client program's result for one topic.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Answer {
     topic: String,
@@ -112,18 +113,18 @@ struct File {
     results: Vec<Answer>,
 }
 
-/// What came of a job.
+/// The outcome of a job.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) took: Duration,
     pub(crate) version: String,
     answers: Vec<Answer>,
-    /// Why there are no answers.
+    /// The reason if the program failed without results.
     failure: Option<String>,
 }
 
 impl Outcome {
-    /// `Ok` when the topic was handled whole, else why not.
+    /// Returns `Ok` if all `records` of the topic were handled, and the reason otherwise.
     pub(crate) fn of(&self, topic: &str, records: usize) -> Result<(), String> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -140,24 +141,24 @@ impl Outcome {
     }
 }
 
-/// The client that makes topics for those that cannot.
+/// Returns the client that creates topics on behalf of clients that cannot.
 pub(crate) fn topic_maker(clients: &[Arc<Client>]) -> Option<&Arc<Client>> {
     clients.iter().find(|client| client.name == "franz-go" && client.runs())
 }
 
-/// Makes topics for a client that cannot.
+/// Creates topics on behalf of a client that cannot.
 pub(crate) fn create(
     maker: Option<&Arc<Client>>,
     run: &Run,
     topics: &[TopicJob],
 ) -> io::Result<()> {
-    let maker = maker.ok_or_else(|| io::Error::other("no client can make topics"))?;
+    let maker = maker.ok_or_else(|| io::Error::other("no client can create topics"))?;
     let job = Job::new(Role::Create, run, maker, topics.to_vec());
     let outcome = perform(maker, &job, Duration::from_secs(60))?;
     outcome.failure.map_or(Ok(()), |failure| Err(io::Error::other(failure)))
 }
 
-/// Runs jobs, `at_once` at a time; the outcomes come in the order in which they ended.
+/// Runs up to `at_once` jobs concurrently and yields their outcomes in completion order.
 pub(crate) fn run_all(
     jobs: Vec<(Arc<Client>, Job)>,
     at_once: usize,
@@ -195,7 +196,7 @@ fn perform(client: &Client, job: &Job, limit: Duration) -> io::Result<Outcome> {
     fs::write(input, serde_json::to_vec(job)?)?;
 
     let started = Instant::now();
-    // `timeout` ends a program that hangs, and tells so by its exit code.
+    // `timeout` kills a program that hangs, and reports that in its exit code.
     let program = client.command(input, output);
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", &limit.as_secs().to_string()]).arg(program.get_program());

@@ -1,9 +1,9 @@
-//! Every client writes under every codec, and every client reads what every other one wrote.
+//! Every client produces with every codec, and every client consumes what all the others produced.
 //!
-//! Prints a table and fails on any cell. A client whose toolchain is missing is printed as not run;
-//! with `CI=true` that fails too. With `--cluster` there are three brokers in three racks, and each client is told
-//! the address of one of them, another one for writing than for reading, and stands in one of the racks: it reads from
-//! the replica there.
+//! Prints a table and fails if any cell fails. A client whose toolchain is missing is shown as not
+//! run, which is a failure with `CI=true`. With `--cluster` there are three brokers in three racks.
+//! Each client then bootstraps from a single broker (different ones for producing and consuming),
+//! is assigned a rack, and fetches from the replica in that rack.
 
 mod canary;
 mod client;
@@ -31,7 +31,7 @@ use table::Table;
 
 const PARTITIONS: u32 = 3;
 
-/// What the test is told.
+/// Command-line options.
 #[derive(Debug, Parser)]
 #[command(
     name = "matrix",
@@ -41,22 +41,22 @@ struct Options {
     /// Records per cell.
     #[arg(long, default_value_t = 5_000)]
     records: usize,
-    /// The broker: corelog, kafka or kafka-flushing.
+    /// Broker to test: corelog, kafka or kafka-flushing.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
-    /// Three coordinators and three brokers; all topics have three replicas.
+    /// Use three coordinators and three brokers, with three replicas for every topic.
     #[arg(long)]
     cluster: bool,
-    /// Only these clients, by name, separated by commas.
+    /// Run only these clients (comma-separated names).
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// How many client programs run at once.
+    /// Number of client programs to run concurrently.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Decides the records.
+    /// Seed for the generated records.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Longest time for one client program, in seconds.
+    /// Time limit for each client program, in seconds.
     #[arg(long, default_value_t = 300)]
     limit: u64,
     /// Keep the directory with the broker's data and the clients' results.
@@ -87,13 +87,13 @@ fn main() -> ExitCode {
 
 fn say(line: &str) {
     use std::io::Write;
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 fn run(options: Options) -> io::Result<bool> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let mut seeded = Seeded::new(options.seed);
     let dir = place::scratch("matrix")?;
     let records = dir.join("records.jsonl");
@@ -136,7 +136,8 @@ impl Run {
         Duration::from_secs(self.options.limit)
     }
 
-    /// Every client writes its topics, one per codec. Returns what readers have to know of them.
+    /// Has every client produce one topic per codec. Returns the topic descriptions that consumers
+    /// need.
     fn produce(&mut self, clients: &[Arc<Client>]) -> io::Result<Vec<TopicJob>> {
         let began = Instant::now();
         let started = now_ms() - 1_000;
@@ -158,7 +159,7 @@ impl Run {
             self.table.version(&client.name, &outcome.version);
             for topic in job.topics {
                 let answer = outcome.of(&topic.topic, self.options.records);
-                // What was not written whole need not be read.
+                // Skip consuming topics that were not produced completely.
                 let whole = answer.is_ok();
                 self.table.wrote(&topic.client, &topic.codec, answer);
                 written.extend(whole.then_some(topic));

@@ -1,4 +1,4 @@
-//! What the clients of the matrix talk to: a broker alone, or a cluster.
+//! The system under test for the client matrix: a standalone broker or a cluster.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use tests::seeded::Seeded;
 use crate::say;
 
 const BROKERS: u16 = 3;
-/// The broker's metric of what it sent as a follower.
+/// Metric for the bytes that a broker has served to consumers as a follower.
 const NEAR_BYTES: &str = "corelog_fetch_follower_bytes_total";
 
 pub(crate) enum Served {
@@ -27,7 +27,8 @@ impl Served {
         Ok(Self::Alone(Box::new(plan), Some(broker)))
     }
 
-    /// Where two of three replicas must have a record before it is acknowledged.
+    /// Starts a cluster in which two of three replicas must have a record before it is
+    /// acknowledged.
     pub(crate) fn cluster(kind: Kind, dir: &Path, ports: &mut Seeded) -> io::Result<Self> {
         if kind != Kind::Corelog {
             return Err(io::Error::other("only corelog is started as a cluster"));
@@ -47,7 +48,7 @@ impl Served {
         Ok(Self::Many(cluster))
     }
 
-    /// The Kafka address and the native address of one broker, another one for the next number.
+    /// Returns the Kafka and native addresses of a broker, chosen round-robin by `number`.
     pub(crate) fn addresses(&self, number: usize) -> (String, String) {
         let plan = match self {
             Self::Alone(plan, _) => plan,
@@ -56,7 +57,7 @@ impl Served {
         (plan.bootstrap(), plan.host.at(plan.native).to_string())
     }
 
-    /// The rack in which a client stands, if there are any.
+    /// Returns the rack for client `number`; empty for a standalone broker.
     pub(crate) fn rack(&self, number: usize) -> String {
         match self {
             Self::Alone(..) => String::new(),
@@ -64,7 +65,7 @@ impl Served {
         }
     }
 
-    /// How many replicas new topics have.
+    /// Returns the replication factor for new topics.
     pub(crate) fn replicas(&self) -> u16 {
         match self {
             Self::Alone(..) => 1,
@@ -72,7 +73,7 @@ impl Served {
         }
     }
 
-    /// Asks all processes to stop. What is said of them, and whether it is well.
+    /// Stops all processes. Returns the final checks, each as a pass flag and a description.
     pub(crate) fn stop(&mut self) -> io::Result<Vec<(bool, String)>> {
         let cluster = match self {
             Self::Alone(plan, broker) => {

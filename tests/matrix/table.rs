@@ -1,16 +1,16 @@
-//! The table of the matrix, and its verdict.
+//! The result table of the matrix and its overall outcome.
 
 use std::collections::BTreeMap;
 
 use crate::client::{CODECS, Client};
 
-/// How many failures are told in full.
+/// Maximum number of failures printed in detail.
 const DETAILS: usize = 40;
 
-/// One row's writer and codec, and one column's reader.
+/// A cell's producer and codec (the row) and consumer (the column).
 type Cell = (String, String, String);
 
-/// What is known of every cell.
+/// The results of all cells.
 pub(crate) struct Table {
     clients: Vec<Client>,
     versions: BTreeMap<String, String>,
@@ -50,7 +50,7 @@ impl Table {
         self.read.insert((writer.into(), codec.into(), reader.into()), answer);
     }
 
-    /// A finding outside the cells.
+    /// Records a check that does not belong to a cell.
     pub(crate) fn note(&mut self, passed: bool, text: String) {
         self.notes.push((passed, text));
     }

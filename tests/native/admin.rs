@@ -1,4 +1,4 @@
-//! Topics and configurations.
+//! Tests topic and config administration over the native protocol.
 
 use protocol::native::configs::{
     AlterConfigs, Change, Changes, DescribeAnswerView, DescribeConfigs, DescribedView, Query,
@@ -11,7 +11,7 @@ use protocol::{ErrorCode, TopicId};
 use super::peer::{Peer, frame, refusal};
 use super::serving;
 
-/// The error numbers of an administrative answer.
+/// Sends an admin request and returns the error code and topic id of each outcome.
 fn outcomes(
     peer: &mut Peer,
     kind: Kind,

@@ -1,4 +1,4 @@
-//! Produce, fetch, offsets.
+//! Tests produce, fetch and offset requests over the native protocol.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ fn send(peer: &mut Peer, acks: i16, batches: &[(TopicPartition, Vec<u8>)]) -> u6
     peer.send(&payload, |id, encoder| request.encode(id, encoder))
 }
 
-/// Sends batches and gives error and base offset of each.
+/// Produces batches and returns the error code and base offset of each.
 fn produce(
     peer: &mut Peer,
     acks: i16,
@@ -57,7 +57,7 @@ fn reading(entries: &[fetch::Entry], wait_ms_max: i32) -> fetch::Request<'_> {
     }
 }
 
-/// Error, high watermark and the values with their offsets, of each partition.
+/// A fetched partition: error code, high watermark, and values with their offsets.
 type Read = (ErrorCode, i64, Vec<(i64, String)>);
 
 fn fetched(answer: &[u8]) -> Vec<Read> {
@@ -102,7 +102,7 @@ fn what_is_produced_is_fetched_from_both_shards() {
     let mut peer = Peer::greeted();
     let topic = peer.create("data-both", 2);
     let (left, right) = (part(topic, 0), part(topic, 1));
-    // Several requests under way, several batches of one partition in one request: order is kept.
+    // Order must be preserved across pipelined requests and across batches within one request.
     let mut sent = Vec::new();
     for acks in [1, -1, 1] {
         let batches = [
@@ -201,7 +201,7 @@ fn acks_0_has_no_answer() {
     for _ in 0..3 {
         send(&mut peer, 0, &[(part(topic, 0), batch(&["x"], 1_000))]);
     }
-    // The next answer is this request's.
+    // The next response must belong to this request.
     assert_eq!(
         produce(&mut peer, 1, &[(part(topic, 0), batch(&["y"], 1_000))]),
         [(ErrorCode::None, 3)]
@@ -226,13 +226,13 @@ fn a_fetch_waits_for_records() {
     let mut reader = Peer::greeted();
     let topic = reader.create("data-wait", 2);
     let entries = [entry(part(topic, 0), 0), entry(part(topic, 1), 0)];
-    // Nothing comes: it waits as long as it was told.
+    // Without new records, the fetch waits for its full timeout.
     let began = Instant::now();
     let request = reading(&entries, 300);
     let answer = reader.ask(&[], |id, encoder| request.encode(id, encoder));
     assert!(began.elapsed() >= Duration::from_millis(300));
     assert!(fetched(&answer).iter().all(|it| it.2.is_empty()));
-    // Something comes, to either shard: it is there long before the wait ends.
+    // A record on either shard completes the fetch long before its timeout.
     let mut writer = Peer::greeted();
     for (place, value) in [(0_i32, "zero"), (1, "one")] {
         let at = [entry(part(topic, 0), i64::from(place > 0)), entry(part(topic, 1), 0)];
@@ -325,7 +325,7 @@ fn a_batch_that_no_answer_has_room_for_says_so() {
     let answered = frame(&answer);
     let view = outcomes::AnswerView::read(&answered, Kind::CreateTopics).unwrap();
     let here = part(view.outcomes().next().unwrap().topic.unwrap(), 0);
-    // As much as fits beside a produce request's head; a fetch answer's head is larger.
+    // The largest batch that fits in a produce frame; a fetch response has a larger header.
     let entries = [produce::Entry { partition: here, batch_bytes: 1 }];
     let request = produce::Request {
         acks: -1,

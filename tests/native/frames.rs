@@ -1,4 +1,4 @@
-//! Greetings, and frames that should not be.
+//! Tests the handshake and malformed frames.
 
 use protocol::ErrorCode;
 use protocol::native::{ENTRIES_MAX, FRAME_BYTES_MAX, Kind, fetch, hello, metadata, producer};
@@ -59,7 +59,7 @@ fn an_unknown_kind_is_answered_and_the_connection_goes_on() {
 #[test]
 fn a_field_that_cannot_be_is_answered_and_the_connection_goes_on() {
     let mut peer = Peer::greeted();
-    // Bytes behind a header that has no payload.
+    // A payload on a request that must not have one.
     let cluster = metadata::Request::cluster();
     let mut bytes = peer.encode(|id, encoder| cluster.encode(id, encoder));
     bytes.extend([7; 16]);
@@ -68,7 +68,7 @@ fn a_field_that_cannot_be_is_answered_and_the_connection_goes_on() {
     seal(&mut bytes);
     peer.send_raw(&bytes);
     assert_eq!(refusal(&peer.receive()), ErrorCode::InvalidRequest);
-    // More entries than a request may have.
+    // More entries than a request may contain.
     let partition = part(protocol::TopicId::new([9; 16]), 0);
     let entry = fetch::Entry { partition, leader_epoch: -1, offset: 0, bytes_max: 1 };
     let entries = vec![entry; ENTRIES_MAX + 1];
@@ -86,7 +86,7 @@ fn a_field_that_cannot_be_is_answered_and_the_connection_goes_on() {
     assert_eq!(frame(&answer).kind(), Kind::Metadata);
 }
 
-/// Turns a good frame into a bad one.
+/// Corrupts a valid frame.
 type Spoil = fn(&mut Vec<u8>);
 
 #[test]
@@ -104,7 +104,7 @@ fn frames_that_cannot_be_trusted_end_the_connection() {
             bytes[6] = 4;
             seal(bytes);
         }),
-        ("an answer", |bytes| {
+        ("a response frame", |bytes| {
             bytes[6] = 1;
             seal(bytes);
         }),
@@ -131,7 +131,7 @@ fn a_frame_beyond_the_limit_ends_the_connection_before_it_arrives() {
     };
     let mut peer = Peer::stranger();
     peer.send_raw(&sized((64 << 10) + 8));
-    assert!(peer.is_closed(), "a stranger sent more than a hello");
+    assert!(peer.is_closed(), "a frame above the pre-handshake limit");
     let mut peer = Peer::greeted();
     peer.send_raw(&sized(FRAME_BYTES_MAX + 8));
     assert!(peer.is_closed(), "a frame of more than 16 MiB");

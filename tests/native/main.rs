@@ -1,5 +1,5 @@
-//! The native dialect over real sockets: every kind of request, and every way to get one wrong.
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
+//! Tests the native protocol over real sockets: every request kind, both valid and malformed.
+#![expect(clippy::unwrap_used, reason = "test helpers may panic like tests")]
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,7 +17,8 @@ mod frames;
 mod peer;
 mod replica;
 
-/// One broker with two shards for all tests of this process; it ends with the process.
+/// Returns a two-shard broker that all tests in this process share. It runs until the process
+/// exits.
 fn serving() -> &'static Serving {
     static SERVING: OnceLock<Serving> = OnceLock::new();
     SERVING.get_or_init(|| {

@@ -1,4 +1,4 @@
-//! One native connection, used a frame at a time.
+//! A native-protocol connection that sends and receives single frames.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,13 +12,13 @@ use protocol::native::topics::{CreateTopics, NewTopic};
 use protocol::native::{Encoder, Frame, FrameError, Kind, hello, outcomes};
 use protocol::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 
-/// Long enough for a busy machine; only a broken broker uses it up.
+/// Generous for a busy machine; only a broken broker reaches it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A frame that does not arrive is given up after 5 s.
+/// Shorter than the broker's 5 s timeout for an incomplete frame.
 const AT_ONCE: Duration = Duration::from_secs(4);
 
-/// A connection.
+/// A connection to the shared test broker.
 pub(crate) struct Peer {
     stream: TcpStream,
     encoder: Encoder,
@@ -26,7 +26,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Connected, and a stranger yet.
+    /// Connects without performing the handshake.
     pub(crate) fn stranger() -> Self {
         let stream = TcpStream::connect(super::serving().native).unwrap();
         stream.set_nodelay(true).unwrap();
@@ -35,7 +35,7 @@ impl Peer {
         Self { stream, encoder: Encoder::new(), correlation: 0 }
     }
 
-    /// Connected and greeted.
+    /// Connects and performs the handshake.
     pub(crate) fn greeted() -> Self {
         let mut peer = Self::stranger();
         let answer = peer.ask(&[], |id, encoder| greeting(None).encode(id, encoder));
@@ -68,7 +68,7 @@ impl Peer {
         self.stream.write_all(bytes).unwrap();
     }
 
-    /// The next answer's bytes.
+    /// Reads the next response frame.
     pub(crate) fn receive(&mut self) -> Vec<u8> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).unwrap();
@@ -79,7 +79,7 @@ impl Peer {
         bytes
     }
 
-    /// Sends a request and gives its answer's bytes.
+    /// Sends a request and returns the response frame.
     pub(crate) fn ask(
         &mut self,
         payload: &[u8],
@@ -91,7 +91,8 @@ impl Peer {
         answer
     }
 
-    /// Whether the broker ends the connection, having sent nothing more, before it could do so for being slow.
+    /// Returns whether the broker closes the connection without sending anything, sooner than its
+    /// incomplete-frame timeout would.
     pub(crate) fn is_closed(&mut self) -> bool {
         self.stream.set_read_timeout(Some(AT_ONCE)).unwrap();
         match self.stream.read(&mut [0; 1]) {
@@ -100,7 +101,7 @@ impl Peer {
         }
     }
 
-    /// Creates a topic and gives its id.
+    /// Creates a topic and returns its id.
     pub(crate) fn create(&mut self, name: &str, partitions: i32) -> TopicId {
         let topics = [NewTopic { name, partitions, replicas: 1, configs: &[] }];
         let request = CreateTopics { topics: &topics, timeout_ms: 5_000, dry_run: false };
@@ -113,7 +114,7 @@ impl Peer {
     }
 }
 
-/// What this peer says first.
+/// Builds the handshake request.
 pub(crate) fn greeting(cluster_id: Option<&str>) -> hello::Request<'_> {
     hello::Request {
         version_min: 1,
@@ -126,15 +127,15 @@ pub(crate) fn greeting(cluster_id: Option<&str>) -> hello::Request<'_> {
     }
 }
 
-/// The frame that these bytes are.
+/// Parses a frame.
 pub(crate) fn frame(bytes: &[u8]) -> Frame<'_> {
     Frame::parse(bytes).unwrap()
 }
 
-/// The code of an answer that refuses the whole request.
+/// Returns the error code of a response that rejects the whole request.
 pub(crate) fn refusal(answer: &[u8]) -> ErrorCode {
-    let refusal = Refusal::read(&frame(answer)).unwrap().expect("a refusal");
-    assert!(!refusal.message.is_empty(), "a refusal says why");
+    let refusal = Refusal::read(&frame(answer)).unwrap().expect("an error response");
+    assert!(!refusal.message.is_empty(), "an error response must have a message");
     refusal.code
 }
 
@@ -148,7 +149,7 @@ pub(crate) fn batch(values: &[&str], timestamp: i64) -> Vec<u8> {
     built(values, timestamp, None)
 }
 
-/// The same from an idempotent producer.
+/// Builds a batch from an idempotent producer.
 pub(crate) fn stamped(values: &[&str], producer: ProducerId, sequence: i32) -> Vec<u8> {
     built(values, 1_000, Some((producer, sequence)))
 }
@@ -166,7 +167,7 @@ fn built(values: &[&str], timestamp: i64, producer: Option<(ProducerId, i32)>) -
     bytes
 }
 
-/// Writes the checksum that belongs to a frame's prefix and header.
+/// Recomputes the checksum over a frame's prefix and header.
 pub(crate) fn seal(bytes: &mut [u8]) {
     let header_bytes = u32::from_le_bytes(bytes[16..20].try_into().unwrap()) as usize;
     let sum = crc32c_append(crc32c(&bytes[..20]), &bytes[24..24 + header_bytes]);

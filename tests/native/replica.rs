@@ -1,4 +1,4 @@
-//! Replica fetch, as a broker hears it from somebody who copies nothing of it.
+//! Tests replica fetch requests from a broker that is not a replica of any partition.
 
 use std::time::{Duration, Instant};
 
@@ -53,7 +53,7 @@ fn a_newer_request_ends_the_wait_and_who_only_tells_gets_no_answer() {
     let mut peer = Peer::greeted();
     let began = Instant::now();
     let waits = peer.send(&[], |id, encoder| request(Some(LONG_MS), &[]).encode(id, encoder));
-    // It is heard, and ends no wait.
+    // A progress-only request gets no response and does not complete the waiting fetch.
     peer.send(&[], |id, encoder| request(None, &[]).encode(id, encoder));
     let newer = peer.send(&[], |id, encoder| request(Some(0), &[]).encode(id, encoder));
     for expected in [waits, newer] {

@@ -1,8 +1,8 @@
-//! Producers that stay open while their partition forgets them: every client goes on, and its records are there once, in
-//! order.
+//! Producers stay open while their partition loses their producer state. Every client must
+//! continue, and its records must appear exactly once and in order.
 //!
-//! Each client writes to three topics. One is deleted and made anew, one loses its records and moves to another broker, one is
-//! idle for longer than producers are remembered.
+//! Each client writes to three topics: one is deleted and recreated, one has its records deleted
+//! and moves to another broker, and one stays idle until its producer state expires.
 
 mod sender;
 mod served;
@@ -21,42 +21,42 @@ use tests::seeded::Seeded;
 use sender::Sender;
 use served::Served;
 
-/// Sent before and after.
+/// Number of records sent before the state is lost, and again afterwards.
 const RECORDS: i64 = 20;
 
 #[derive(Debug, Parser)]
 #[command(
     name = "producers",
-    about = "real clients go on where their partition has forgotten them"
+    about = "Tests that real clients keep producing after a partition loses their state"
 )]
 struct Options {
-    /// Only these clients.
+    /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// The broker: corelog or kafka.
+    /// Broker to test: corelog or kafka.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
 }
 
-/// How a partition comes to forget a producer.
+/// How a partition loses a producer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
-    /// It hears nothing of it for too long.
+    /// The producer is idle until its state expires.
     Idle,
-    /// It is another one: the topic was deleted and made anew.
+    /// The topic is deleted and recreated.
     Anew,
-    /// Its records are deleted, and it moves to another broker.
+    /// The partition's records are deleted, and it moves to another broker.
     Moved,
 }
 
 const WAYS: [Way; 3] = [Way::Idle, Way::Anew, Way::Moved];
 
-/// What a client cannot do on Apache Kafka either: what it says then, and why.
+/// Cases that fail against Apache Kafka too: client, scenario, expected error and reason.
 const KNOWN: [(&str, Way, &str, &str); 1] = [(
     "franz-go",
     Way::Anew,
     "UNKNOWN_TOPIC_ID",
-    "it takes no other topic for one that it knew, until the program has purged that from the client",
+    "it rejects a recreated topic until the application purges the old one from the client",
 )];
 
 impl Way {
@@ -64,7 +64,7 @@ impl Way {
         format!("{client}.{self:?}").to_lowercase()
     }
 
-    /// The offset at which its records begin in the end, and the first that is there.
+    /// Returns the topic's final start offset and the number of the first record there.
     fn start(self) -> (i64, i64) {
         match self {
             Self::Idle => (0, 0),
@@ -86,7 +86,7 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
@@ -106,7 +106,7 @@ fn clients(only: &[String]) -> Vec<Program> {
 
 fn run(options: &Options) -> io::Result<usize> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let began = Instant::now();
     let dir = place::scratch("producers")?;
     let mut served = Served::start(kind, &dir, &mut Seeded::new(u64::from(std::process::id())))?;
@@ -151,8 +151,8 @@ fn run(options: &Options) -> io::Result<usize> {
                     Ok(())
                 }
                 (Some(trouble), _) => Err(trouble),
-                (None, Some(_)) => Err("it can do that now: take it out of the table".into()),
-                (None, None) if found != wanted => Err(format!("there is {found:?}")),
+                (None, Some(_)) => Err("passes now: remove it from the known failures".into()),
+                (None, None) if found != wanted => Err(format!("unexpected records {found:?}")),
                 (None, None) => Ok(()),
             };
             match verdict {
@@ -167,7 +167,7 @@ fn run(options: &Options) -> io::Result<usize> {
     let trusted = served.trusted()?;
     if trusted < senders.len() {
         failed += 1;
-        say(&format!("only {trusted} batches came from producers that were not known"));
+        say(&format!("only {trusted} batches came from unknown producers"));
     }
     drop(senders);
     served.stop()?;

@@ -1,4 +1,4 @@
-//! A client program that holds a producer open and sends what it is told to.
+//! A client program that keeps a producer open and sends records on command.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
@@ -12,7 +12,7 @@ use tests::programs::Program;
 
 use crate::{RECORDS, Way};
 
-/// Longer than the programs themselves wait.
+/// Longer than the client programs' own timeouts.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 pub(crate) struct Sender {
@@ -20,7 +20,7 @@ pub(crate) struct Sender {
     child: Child,
     input: ChildStdin,
     said: Receiver<String>,
-    /// What could not be sent, and why.
+    /// The scenarios in which sending failed, each with its error.
     pub(crate) troubles: Vec<(Way, String)>,
 }
 
@@ -46,17 +46,17 @@ impl Sender {
 
 impl Drop for Sender {
     fn drop(&mut self) {
-        // One that has ended needs no killing.
+        // Killing fails harmlessly if the process has already exited.
         let _gone = self.child.kill();
         let _waited = self.child.wait();
     }
 }
 
-/// All clients send their next records at the same time, to the topics of these ways.
+/// Has all clients concurrently send their next records to the topics of these scenarios.
 pub(crate) fn all_send(senders: &mut [Sender], ways: &[Way], first: i64) {
     for sender in senders.iter_mut() {
         for way in ways {
-            // A program that has ended takes no order, and says nothing below.
+            // If the program has exited, the missing response is reported below.
             let _taken =
                 writeln!(sender.input, "{} {first} {RECORDS}", way.topic(sender.client.name));
         }
@@ -64,7 +64,7 @@ pub(crate) fn all_send(senders: &mut [Sender], ways: &[Way], first: i64) {
     for sender in senders {
         for way in ways {
             let answer = sender.said.recv_timeout(PATIENCE);
-            let answer = answer.unwrap_or_else(|_silent| "it says nothing any more".into());
+            let answer = answer.unwrap_or_else(|_silent| "the client did not respond".into());
             if answer != "ok" {
                 sender.troubles.push((*way, answer));
             }

@@ -1,4 +1,5 @@
-//! What the producers write to, and all that makes it forget them: two brokers of a cluster, or the reference.
+//! The system under test, either a two-broker cluster or Apache Kafka, and the operations that make
+//! it lose producer state.
 
 use std::io;
 use std::path::Path;
@@ -20,13 +21,13 @@ const SET: i8 = 0;
 const EXISTS: i64 = 36;
 const PATIENCE: Duration = Duration::from_secs(30);
 const ASK_AGAIN: Duration = Duration::from_millis(20);
-/// The reference looks so often for producers to forget, and keeps them for so long.
+/// Apache Kafka's properties for the expiration check interval and the producer id expiration.
 const REFERENCE: &str = "producer.id.expiration.check.interval.ms=500\nproducer.id.expiration.ms=";
 const REFERENCE_MS: u64 = 15_000;
 
 pub(crate) enum Served {
     Two(Cluster),
-    /// Nothing can move here.
+    /// Apache Kafka with a single broker, so partitions cannot move.
     Reference(Box<Plan>, Option<Broker>),
 }
 
@@ -43,7 +44,7 @@ impl Served {
         Ok(Self::Reference(Box::new(plan), Some(broker)))
     }
 
-    /// The address of one broker, which is all that clients are told.
+    /// Returns the one bootstrap address that clients are given.
     pub(crate) fn bootstrap(&self) -> String {
         self.first().bootstrap()
     }
@@ -65,11 +66,11 @@ impl Served {
         let partitions = cluster.layout()?;
         let leader = partitions.iter().find(|it| it.topic == topic).map(|it| it.leader);
         let leader = cluster.brokers.iter().find(|it| Some(i64::from(it.id)) == leader);
-        let leader = leader.ok_or_else(|| io::Error::other(format!("nobody leads {topic}")))?;
+        let leader = leader.ok_or_else(|| io::Error::other(format!("{topic} has no leader")))?;
         Wire::connect(leader.plan.kafka)
     }
 
-    /// Makes a topic of one partition, with a replica on each broker unless it `moves`.
+    /// Creates a topic with one partition, replicated on both brokers unless it `moves`.
     pub(crate) fn create(&self, topic: &str, moves: bool) -> io::Result<()> {
         let replicas = if moves || matches!(self, Self::Reference(..)) { 1 } else { 2 };
         let body = Bytes::default().i32(1).text(topic).i32(1).i16(replicas).i32(0).i32(0);
@@ -80,14 +81,14 @@ impl Served {
             let (_throttle, _count, _name) = (answer.i32()?, answer.i32()?, answer.text()?);
             match answer.i16()? {
                 0 => return Ok(()),
-                // The reference is still busy with the one before.
+                // Apache Kafka is still deleting the previous topic of that name.
                 EXISTS if Instant::now() < deadline => thread::sleep(ASK_AGAIN),
                 code => return Err(io::Error::other(format!("create {topic}: error {code}"))),
             }
         }
     }
 
-    /// Deletes a topic and makes another one of that name.
+    /// Deletes a topic and recreates it under the same name.
     pub(crate) fn make_anew(&self, topic: &str) -> io::Result<()> {
         let body = Bytes::default().i32(1).text(topic).i32(10_000);
         let mut answer = self.any()?.call(DELETE_TOPICS, 1, &body)?;
@@ -96,7 +97,7 @@ impl Served {
         self.create(topic, false)
     }
 
-    /// Deletes all that is in these topics, and gives them to the other broker.
+    /// Deletes all records of these topics and reassigns them to the other broker.
     pub(crate) fn move_without_records(&self, topics: &[String]) -> io::Result<()> {
         for topic in topics {
             let body = Bytes::default().i32(1).text(topic).i32(1).i32(0).i64(-1).i32(10_000);
@@ -118,10 +119,10 @@ impl Served {
         cluster.await_layout(PATIENCE, |it| it.is_whole() && it.replicas == wanted(it))
     }
 
-    /// Waits until no producer is remembered.
+    /// Waits until all producer state has expired.
     pub(crate) fn forget_producers(&self) -> io::Result<()> {
         let Self::Two(cluster) = self else {
-            // Nothing tells when it has.
+            // Apache Kafka gives no signal for this, so sleep.
             thread::sleep(Duration::from_millis(REFERENCE_MS + 1_000));
             return Ok(());
         };
@@ -133,14 +134,15 @@ impl Served {
         let deadline = Instant::now() + PATIENCE;
         while sum(cluster, "corelog_known_producers")? > 0 {
             if Instant::now() > deadline {
-                return Err(io::Error::other("producers are never forgotten"));
+                return Err(io::Error::other("producer state did not expire"));
             }
             thread::sleep(ASK_AGAIN);
         }
         Ok(())
     }
 
-    /// Batches that were taken although their producer was not known; the reference does not count them.
+    /// Returns the number of batches accepted from unknown producers. Apache Kafka has no such
+    /// metric.
     pub(crate) fn trusted(&self) -> io::Result<usize> {
         match self {
             Self::Two(cluster) => sum(cluster, "corelog_unknown_producer_batches_total"),
@@ -148,7 +150,7 @@ impl Served {
         }
     }
 
-    /// The numbers from `offset` on, each with its offset.
+    /// Reads the topic from `offset`, returning each record's offset and numeric value.
     pub(crate) fn read(&self, topic: &str, offset: i64) -> io::Result<Vec<(i64, i64)>> {
         let mut wire = self.leader(topic)?;
         let (mut next, mut found) = (offset, Vec::new());
@@ -168,7 +170,7 @@ impl Served {
         }
     }
 
-    /// Asks all processes to stop.
+    /// Stops all processes.
     pub(crate) fn stop(&mut self) -> io::Result<()> {
         match self {
             Self::Two(cluster) => cluster
@@ -181,7 +183,7 @@ impl Served {
     }
 }
 
-/// A metric of both brokers together.
+/// Returns a metric summed over both brokers.
 fn sum(cluster: &Cluster, metric: &str) -> io::Result<usize> {
     let values = cluster.brokers.iter().map(|member| member.plan.metric(metric));
     Ok(values.sum::<io::Result<f64>>()? as usize)

@@ -1,4 +1,4 @@
-//! What the members of one share group say, and whether it is what must be.
+//! Runs the members of one share group, records their output and checks it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,13 +11,13 @@ use tests::wire::{Bytes, Wire};
 
 use crate::history::{self, History, Kill, Word};
 
-/// Whatever a group is to do, it does it within this time or not at all.
+/// Timeout for each step of a scenario.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Members that hear nothing for so long have nothing to do.
+/// The group counts as idle after this long without output from any member.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A share group under test, with its members' events and the kills so far.
 pub(crate) struct Group {
     client: Program,
     plan: Plan,
@@ -44,12 +44,12 @@ impl Group {
         format!("workers-{}", self.client.name)
     }
 
-    /// Gives the group its settings.
+    /// Sets the group's configs.
     pub(crate) fn configure(&self) -> Result<(), String> {
         if self.is_ordered {
             self.set("share.ordering", "key")?;
         }
-        // A share group begins at the end otherwise.
+        // By default a share group starts at the log end.
         self.set("share.auto.offset.reset", "earliest")
     }
 
@@ -68,40 +68,40 @@ impl Group {
         };
         match set() {
             Ok(0) => Ok(()),
-            Ok(code) => Err(format!("the group's setting is refused with {code}")),
+            Ok(code) => Err(format!("setting the group config failed with error {code}")),
             Err(error) => Err(error.to_string()),
         }
     }
 
-    /// One more member.
+    /// Starts another member.
     pub(crate) fn join(&mut self) -> io::Result<()> {
         let command = self.client.command(&[&self.plan.bootstrap(), &self.name(), &self.topic]);
         let name = format!("{}.log", self.members.count());
         self.members.join(command, &self.plan.dir.with_extension(name))
     }
 
-    /// The member that has been there for longest is no more, without a word.
+    /// Kills the oldest running member.
     pub(crate) fn kill_first(&mut self) -> io::Result<()> {
         let Some(first) = self.members.living().first().copied() else { return Ok(()) };
         self.note_kill(Some(first));
         self.members.kill(first)
     }
 
-    /// A member is about to be killed, or else the broker.
+    /// Records that a member, or the broker if `None`, is about to be killed.
     pub(crate) fn note_kill(&mut self, member: Option<usize>) {
         self.kills.push(Kill { member, at: now() });
     }
 
-    /// Every member has got something since now.
+    /// Waits until every member has received a new record.
     pub(crate) fn all_work(&mut self) -> Result<(), String> {
         let living = self.members.living();
         self.members.all_say(&living, |word| matches!(word, Word::Got { .. }))
     }
 
-    /// The group finishes a record that it gets from now on.
+    /// Waits until the group completes a record that it receives after this call.
     pub(crate) fn works_on(&mut self) -> Result<(), String> {
         let (since, mut heard, mut fresh) = (now(), self.members.words.len(), BTreeSet::new());
-        self.members.wait("the group works on", |members| {
+        self.members.wait("the group makes progress", |members| {
             let news = &members.words[std::mem::replace(&mut heard, members.words.len())..];
             news.iter().any(|(_, word)| match word {
                 Word::Got { place, at, .. } if *at > since => {
@@ -114,7 +114,7 @@ impl Group {
         })
     }
 
-    /// Listens until the members have nothing left to do; whether what was heard can be.
+    /// Waits until the members are idle, then checks their history.
     pub(crate) fn finishes(&mut self, ends: &[i64]) -> Result<String, String> {
         let mut heard = (0, Instant::now());
         loop {
@@ -122,7 +122,8 @@ impl Group {
             if heard.0 < self.members.words.len() {
                 heard = (self.members.words.len(), Instant::now());
             }
-            // Far more than two words for each delivery: they would go on for ever.
+            // Far more than two events per delivery means that records are being redelivered
+            // endlessly.
             let is_endless = heard.0 as i64 > 20 * ends.iter().sum::<i64>();
             if heard.1.elapsed() >= QUIET || is_endless {
                 let verdict = self.judge(ends);
@@ -133,7 +134,7 @@ impl Group {
         }
     }
 
-    /// Every member that is left goes by itself.
+    /// Has all remaining members leave the group cleanly.
     pub(crate) fn leave(&mut self) -> Result<(), String> {
         let living = self.members.living();
         self.members.leave(&living)
@@ -155,7 +156,7 @@ impl Group {
         let given_back = count(|word| matches!(word, Word::GivenBack(_)));
         let kills = kills.len();
         Ok(format!(
-            "{records} records, handed out {got} times, {given_back} given back, {kills} kills"
+            "{records} records, {got} deliveries, {given_back} released, {kills} kills"
         ))
     }
 }

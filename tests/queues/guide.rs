@@ -1,4 +1,5 @@
-//! The commands of `docs/queues.md`, run as they stand, but on ports that are free. Kafka's tools are those that `ci/tools` installs.
+//! Runs the commands of `docs/queues.md` verbatim, except on free ports. Uses the Kafka tools that
+//! `ci/tools` installs.
 
 use std::fs;
 use std::io;
@@ -9,12 +10,13 @@ use std::process::Command;
 use tests::place;
 use tests::seeded::Seeded;
 
-/// What the page's last commands print: all is done but the record that was rejected, and that is in the queue for dead letters.
+/// Expected output of the last commands: all records are processed except the rejected one, which
+/// is in the dead-letter queue.
 const SAID: [&str; 4] = [
     "Processed a total of 99 messages",
     "__dlq.errors.group:workers",
     "Offset rejected by client.",
-    "dead letters go to dlq.mails: 1 records there",
+    "DLQ topic dlq.mails: 1 records",
 ];
 
 const TOOLS: [(&str, &str); 6] = [
@@ -26,7 +28,7 @@ const TOOLS: [(&str, &str); 6] = [
     ("kafka-share-groups.sh", "consumer.group.ShareGroupCommand"),
 ];
 
-/// Runs them in a folder of their own; gives what went wrong, if anything did.
+/// Runs the commands in their own directory. Returns a description of the failure, if any.
 pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<String>> {
     let page = fs::read_to_string(place::root().join("docs/queues.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
@@ -59,7 +61,7 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
         .current_dir(&folder)
         .env("PATH", format!("{}:{path}", programs.display()))
         .output()?;
-    // The consumers count their records on standard error.
+    // The console consumers print their record counts to stderr.
     let said = [output.stdout, output.stderr].concat();
     let said = String::from_utf8_lossy(&said);
     if output.status.success() && SAID.iter().all(|line| said.contains(line)) {

@@ -1,15 +1,15 @@
-//! What members of a share group have said, and whether it can be.
+//! Checks the events reported by a share group's members for anomalies.
 //!
 //! | Anomaly | Meaning |
 //! |---|---|
-//! | Unfinished | a record never came, or did not come again although it had to |
-//! | Resurrected | a record came again after the broker had confirmed that it is done |
-//! | Unexplained | a record came again, and was not given back, nor had its member been killed, nor the broker just then, nor its lock run out |
-//! | Miscounted | a record's delivery count is not one more than before, and no kill just then explains the difference |
-//! | Stranger | a record came that was never written |
-//! | OutOfOrder | in key order: a record came before the acknowledgement of an earlier one of its key was sent |
+//! | Unfinished | a record was never delivered, or not redelivered when it had to be |
+//! | Resurrected | a record was redelivered after the broker confirmed its acceptance or rejection |
+//! | Unexplained | a record was redelivered without a release, a member or broker kill, or a lock expiry |
+//! | Miscounted | a delivery count did not increase by one, and no recent kill explains that |
+//! | Phantom | a record was delivered that was never produced |
+//! | OutOfOrder | with key ordering, a record was delivered before an earlier one of its key was acknowledged |
 //!
-//! Members and the test read the same clock: what two members say is heard in any order.
+//! Events of different members arrive in any order, so they carry timestamps from a shared clock.
 
 use std::collections::BTreeMap;
 
@@ -19,32 +19,35 @@ pub(crate) type Place = (usize, i64);
 /// Microseconds since 1970.
 pub(crate) type Micros = u64;
 
-/// For so long around a kill clients may feel it: they find their sessions gone when they have connected again.
+/// How long around a kill clients may be affected: they discover their lost sessions only after
+/// reconnecting.
 const NEAR: Micros = 10_000_000;
 /// `group.share.record.lock.duration.ms`.
 const LOCK: Micros = 30_000_000;
 
-/// What a member says.
+/// An event reported by a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Word {
-    /// It got a record for the `count`th time. All of one poll have the same time.
+    /// The member received a record with delivery count `count`. All records of one poll share a
+    /// timestamp.
     Got { place: Place, count: u32, at: Micros, key: String },
-    /// The broker has confirmed that a record is accepted or rejected; that was not sent before this time.
+    /// The broker confirmed an accept or reject. The acknowledgement was sent no earlier than this
+    /// time.
     Done(Place, Micros),
-    /// The broker has confirmed that a record is given back.
+    /// The broker confirmed a release.
     GivenBack(Place),
 }
 
-/// Somebody was killed.
+/// A kill of a member or the broker.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Kill {
-    /// `None` is the broker.
+    /// The killed member, or `None` for the broker.
     pub(crate) member: Option<usize>,
-    /// A moment before.
+    /// The time just before the kill.
     pub(crate) at: Micros,
 }
 
-/// What is wrong with a history.
+/// An anomaly in a history; see the module documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Anomaly {
     Unfinished(Place),
@@ -56,7 +59,7 @@ pub(crate) enum Anomaly {
 }
 
 impl Word {
-    /// The record that it is about.
+    /// Returns the partition and offset of the event's record.
     pub(crate) const fn place(&self) -> Place {
         let (Self::Got { place, .. } | Self::Done(place, _) | Self::GivenBack(place)) = self;
         *place
@@ -64,7 +67,7 @@ impl Word {
 }
 
 impl Anomaly {
-    /// The record that it is about.
+    /// Returns the partition and offset of the affected record.
     pub(crate) const fn place(&self) -> Place {
         match self {
             Self::Unfinished(place)
@@ -93,7 +96,7 @@ struct Delivery<'a> {
     outcome: Outcome,
 }
 
-/// Reads a line of a member.
+/// Parses one line of a member's output.
 pub(crate) fn read(line: &str) -> Option<Word> {
     let mut words = line.split(' ');
     let verb = words.next()?;
@@ -109,19 +112,19 @@ pub(crate) fn read(line: &str) -> Option<Word> {
     }
 }
 
-/// All that has happened to a group.
+/// The complete history of a group.
 pub(crate) struct History<'a> {
-    /// With the member that has said it.
+    /// All events, each with the index of the member that reported it.
     pub(crate) words: &'a [(usize, Word)],
     pub(crate) kills: &'a [Kill],
-    /// Where the partitions end.
+    /// The end offset of each partition.
     pub(crate) ends: &'a [i64],
-    /// The group has `share.ordering=key`.
+    /// Whether the group has `share.ordering=key`.
     pub(crate) is_ordered: bool,
 }
 
 impl<'a> History<'a> {
-    /// Finds what cannot be.
+    /// Returns all anomalies.
     pub(crate) fn check(&self) -> Vec<Anomaly> {
         let records = self.deliveries();
         let mut found = Vec::new();
@@ -138,7 +141,7 @@ impl<'a> History<'a> {
         found
     }
 
-    /// Those of each record, in the order of time.
+    /// Returns each record's deliveries in time order.
     fn deliveries(&self) -> BTreeMap<Place, Vec<Delivery<'a>>> {
         let mut records: BTreeMap<Place, Vec<Delivery<'_>>> = BTreeMap::new();
         for &(member, ref word) in self.words {
@@ -177,13 +180,14 @@ impl<'a> History<'a> {
         self.kills_between(from, to).any(|kill| kill.member.is_none())
     }
 
-    /// Whether a kill explains that no confirmation was heard.
+    /// Returns whether a kill explains why a delivery's acknowledgement was never confirmed.
     fn was_cut_short(&self, delivery: &Delivery<'_>) -> bool {
         let mut near = self.kills_between(delivery.at.saturating_sub(NEAR), delivery.at + NEAR);
         near.any(|kill| kill.member.is_none_or(|member| member == delivery.member))
     }
 
-    /// A client may hand out what it has fetched before the broker was killed, after another one has got that anew.
+    /// A client may report a record that it fetched before a broker kill only after another member
+    /// has already received it again.
     fn is_stale(&self, before: &Delivery<'_>, this: &Delivery<'_>) -> bool {
         this.outcome == Outcome::Unconfirmed
             && before.outcome != Outcome::Unconfirmed
@@ -204,7 +208,8 @@ impl<'a> History<'a> {
                 counts = match before.outcome {
                     Outcome::Done(_) => return Some(Anomaly::Resurrected(place)),
                     Outcome::GivenBack => before.count + 1..=before.count + 1,
-                    // That a record was handed out is not written: a broker that is killed forgets it.
+                    // Acquisitions are not persisted, so a broker kill can reset the delivery
+                    // count.
                     Outcome::Unconfirmed if self.was_cut_short(before) => {
                         let forgets =
                             self.broker_was_killed(before.at.saturating_sub(NEAR), this.at);
@@ -216,7 +221,7 @@ impl<'a> History<'a> {
                     Outcome::Unconfirmed => return Some(Anomaly::Unexplained(place)),
                 };
             }
-            // Whoever was killed may have got it without a word.
+            // A killed process may have acquired the record without reporting it.
             let unheard = self.kills_between(lately, this.at).count() as u32;
             if !(*counts.start()..=counts.end() + unheard).contains(&this.count) {
                 return Some(Anomaly::Miscounted(place, this.count));
@@ -226,7 +231,8 @@ impl<'a> History<'a> {
         let is_finished = before.is_some_and(|last| match last.outcome {
             Outcome::Done(_) => true,
             Outcome::GivenBack => false,
-            // Its acknowledgement may have arrived. Those that members never accept show whether what the killed have is lost.
+            // The acknowledgement may have reached the broker. Records that members release instead
+            // of accepting reveal whether a killed member's records get lost.
             Outcome::Unconfirmed => self.was_cut_short(last) && !is_given_back(place, last.count),
         });
         (!is_finished).then_some(Anomaly::Unfinished(place))
@@ -241,7 +247,8 @@ impl<'a> History<'a> {
             };
             let before = earlier.insert((place.0, first.key), deliveries).unwrap_or_default();
             let (Some(began), Some(ended)) = (before.first(), before.last()) else { continue };
-            // An acknowledgement that was not confirmed may be lost with the broker: then both come again, in order.
+            // An unconfirmed acknowledgement may be lost in a broker kill; both records are then
+            // redelivered in order.
             let both_again = began.at < first.at
                 && ended.at < last.at
                 && self.broker_was_killed(first.at.saturating_sub(NEAR), ended.at);
@@ -254,7 +261,7 @@ impl<'a> History<'a> {
     }
 }
 
-/// The rule by which members give records back.
+/// The rule by which members release records.
 const fn is_given_back((_, offset): Place, count: u32) -> bool {
     offset % 10 == 7 && count == 1
 }
@@ -264,8 +271,9 @@ mod tests {
     use super::Anomaly::*;
     use super::*;
 
-    /// Steps are `MEMBER got OFFSET COUNT SECOND`, `MEMBER K|L OFFSET [SECOND]` and `MEMBER|broker killed SECOND`. Records 0 to 5 are done
-    /// before; 6 and 7 have the same key.
+    /// Checks a scenario whose steps are `MEMBER got OFFSET COUNT SECOND`,
+    /// `MEMBER K|L OFFSET [SECOND]` or `MEMBER|broker killed SECOND`. Records 0 to 5 are already
+    /// done; 6 and 7 share a key.
     fn check(story: &str, is_ordered: bool) -> Vec<Anomaly> {
         let done = (0..6).map(|at| format!("9 got {at} 1 {at}; 9 K {at}; ")).collect::<String>();
         let (mut words, mut kills) = (Vec::new(), Vec::new());

@@ -1,7 +1,9 @@
-//! Share groups of real clients: members come and are killed, and so is the broker, while a stream is written.
+//! Share group tests with real clients: members join and are killed, and the broker is killed,
+//! while records are produced.
 //!
-//! The members accept most records, give some back once and reject others ([`history`] has the rules). In the end every record
-//! was accepted by somebody or rejected, each that came twice has a reason for it, and its count says so.
+//! Members accept most records, release some once and reject others (see [`history`] for the
+//! rules). In the end every record must be accepted or rejected, every redelivery must have a
+//! cause, and the delivery counts must match.
 
 use std::fs;
 use std::io::{self, Write};
@@ -22,30 +24,31 @@ mod history;
 use group::Group;
 
 #[derive(Debug, Parser)]
-#[command(name = "queues", about = "real clients in share groups, killed and joined by others")]
+#[command(name = "queues", about = "Tests share groups of real clients while members and the broker are killed")]
 struct Options {
-    /// Only these clients.
+    /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// The broker: corelog or kafka.
+    /// Broker to test: corelog or kafka.
     #[arg(long, env = "BROKER", default_value = "corelog")]
     broker: String,
-    /// Shards of the broker.
+    /// Number of broker shards.
     #[arg(long, default_value_t = 2)]
     shards: u32,
-    /// How often a member and the broker are killed, each.
+    /// Number of rounds, each of which kills one member and the broker.
     #[arg(long, default_value_t = 1)]
     kills: u32,
-    /// Fewer than there are members: only a share group has work for all of them.
+    /// Number of partitions. With fewer partitions than members, only a share group keeps all
+    /// members busy.
     #[arg(long, default_value_t = 2)]
     partitions: i32,
-    /// Members at a time.
+    /// Number of concurrent members.
     #[arg(long, default_value_t = 3)]
     members: u32,
-    /// So many records at least; they are written fast enough for that to take about a minute.
+    /// Minimum number of records, produced at a rate that takes about a minute.
     #[arg(long, default_value_t = 0)]
     records: i64,
-    /// The group has `share.ordering=key`.
+    /// Set `share.ordering=key` on the group.
     #[arg(long)]
     ordered: bool,
 }
@@ -62,7 +65,7 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
@@ -78,7 +81,7 @@ fn clients(only: &[String]) -> Vec<Program> {
 
 fn run(options: &Options) -> io::Result<usize> {
     let kind = Kind::from_name(&options.broker)
-        .ok_or_else(|| io::Error::other(format!("no broker is called {}", options.broker)))?;
+        .ok_or_else(|| io::Error::other(format!("unknown broker {}", options.broker)))?;
     let dir = place::scratch("queues")?;
     let mut ports = Seeded::new(u64::from(std::process::id()));
     let (mut passed, mut failed) = (0, 0);
@@ -103,7 +106,7 @@ fn run(options: &Options) -> io::Result<usize> {
     }
     if options.only.is_empty() {
         let wrong = guide::follow(&dir, &mut ports)?;
-        let told = wrong.as_deref().unwrap_or("its commands do what it says");
+        let told = wrong.as_deref().unwrap_or("the documented commands work");
         say(&format!("{:16} {told}", "docs/queues.md"));
         *(if wrong.is_some() { &mut failed } else { &mut passed }) += 1;
     }
@@ -116,7 +119,7 @@ fn run(options: &Options) -> io::Result<usize> {
     Ok(failed)
 }
 
-/// What a group lives through.
+/// Runs the kill scenario with one client against a fresh broker.
 fn live(
     client: &Program,
     options: &Options,
@@ -157,7 +160,7 @@ fn live(
     let ends = stream.ends()?;
     let told = told.and_then(|()| group.finishes(&ends));
     let told = told.and_then(|verdict| group.leave().map(|()| verdict));
-    // Members that a failure left over go at once.
+    // Kill any members that are still running after a failure.
     drop(group);
     let stopped = broker.stop()?;
     if kind == Kind::Corelog && !stopped.success() {

@@ -1,4 +1,4 @@
-//! The commands of `docs/security.md`, run as they stand, but on ports that are free.
+//! Runs the commands of `docs/security.md` verbatim, except on free ports.
 
 use std::fs;
 use std::io;
@@ -8,10 +8,10 @@ use std::process::Command;
 use tests::place;
 use tests::seeded::Seeded;
 
-/// What the page's last commands print.
+/// Expected output of the last commands.
 const LAST: &str = "bob may not write\nalice may not read\nhello\n";
 
-/// Runs them in a folder of their own; gives what went wrong, if anything did.
+/// Runs the commands in their own directory. Returns a description of the failure, if any.
 pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<String>> {
     let page = fs::read_to_string(place::root().join("docs/security.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
@@ -19,7 +19,8 @@ pub(crate) fn follow(dir: &Path, seeded: &mut Seeded) -> io::Result<Option<Strin
     script.extend(blocks);
     for port in ["9092", "9093", "9094", "9095", "9192", "9292", "9644"] {
         let free = place::free_port(seeded)?;
-        // With what stands before it: a port that was put in may have the digits of another.
+        // Match the preceding character too, since a substituted port may contain another port's
+        // digits.
         for before in [':', ' '] {
             script = script.replace(&format!("{before}{port}"), &format!("{before}{free}"));
         }

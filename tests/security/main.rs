@@ -1,7 +1,9 @@
-//! Stock clients log in: through TLS, by certificates, passwords and tokens, with the right ones and with wrong ones.
+//! Stock clients authenticate with TLS, client certificates, passwords and tokens, using both valid
+//! and invalid credentials.
 //!
-//! Each client sends one record for each way in. What is let in must be there in the end, and nothing else. The keys of tokens are
-//! at an address of this machine; in the end they are others, and the address is gone.
+//! Each client sends one record per attempt. The topic must end up with exactly the records of the
+//! valid attempts. Token keys come from a local JWKS endpoint; in a second phase the keys are
+//! rotated and the endpoint is shut down.
 
 mod guide;
 
@@ -21,15 +23,15 @@ use tests::programs::Program;
 use tests::seeded::Seeded;
 use tests::web::Web;
 
-/// How long it may take until the broker has new keys for tokens.
+/// Maximum time for the broker to load new token keys.
 const LEARNED_WITHIN: Duration = Duration::from_secs(20);
-/// The topic that everybody writes to.
-const TOPIC: &str = "logins";
+/// The topic that all clients produce to.
+const TOPIC: &str = "attempts";
 
 #[derive(Debug, Parser)]
-#[command(name = "security", about = "stock clients log in by every way there is")]
+#[command(name = "security", about = "Tests every authentication method with stock clients")]
 struct Options {
-    /// Only these clients.
+    /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Keep the directory with the logs.
@@ -37,7 +39,7 @@ struct Options {
     keep: bool,
 }
 
-/// One way in, or what looks like one.
+/// One authentication attempt, with valid or invalid credentials.
 struct Way {
     name: &'static str,
     is_right: bool,
@@ -56,7 +58,7 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
@@ -103,7 +105,7 @@ fn run(options: &Options) -> io::Result<usize> {
     let described: Value = serde_json::from_str(&described)?;
     let found = described["partitions"][0]["end_offset"].as_u64();
     if found != u64::try_from(expected).ok() {
-        say(&format!("{found:?} records are there, {expected} were let in"));
+        say(&format!("{found:?} records found, {expected} expected"));
         failed += 1;
     }
     broker.stop()?;
@@ -112,14 +114,14 @@ fn run(options: &Options) -> io::Result<usize> {
         say(&format!(
             "{:16} {}",
             "docs/security.md",
-            wrong.as_deref().unwrap_or("its commands do what it says")
+            wrong.as_deref().unwrap_or("the documented commands work")
         ));
         failed += usize::from(wrong.is_some());
     }
     let log = fs::read_to_string(&plan.log)?;
     for secret in ["open sesame", "out of date"] {
         if log.contains(secret) || log.contains("panicked") {
-            say("the broker's log holds a secret, or a panic");
+            say("the broker's log contains a secret or a panic");
             failed += 1;
         }
     }
@@ -132,14 +134,15 @@ fn run(options: &Options) -> io::Result<usize> {
     Ok(failed)
 }
 
-/// Every client tries every way in; how many should have got in, and how many answers are wrong.
+/// Runs every case with every client. Returns the number of attempts that should succeed and the
+/// number of wrong outcomes.
 fn attempt(clients: &[Program], ways: &[Way], dir: &Path) -> io::Result<(usize, usize)> {
     let (mut expected, mut failed) = (0, 0);
     let mut running = Vec::new();
     for client in clients.iter().cloned() {
         let log = dir.join(format!("{}.log", client.name));
         let name = client.name;
-        // kcat cannot be given a token.
+        // kcat does not support tokens.
         let can = |way: &&Way| name != "kcat" || way.task.get("token").is_none();
         let ways: Vec<&Way> = ways.iter().filter(can).collect();
         let tasks: Vec<String> = ways.iter().map(|way| way.task.to_string()).collect();
@@ -156,44 +159,46 @@ fn attempt(clients: &[Program], ways: &[Way], dir: &Path) -> io::Result<(usize, 
             }
         }
         if answers.len() < ways.len() {
-            wrong.push(format!("only {} of {} answers", answers.len(), ways.len()));
+            wrong.push(format!("only {} of {} results", answers.len(), ways.len()));
         }
-        say(&format!("{name:16} {} ways in, {} wrong", answers.len(), wrong.len()));
+        say(&format!("{name:16} {} attempts, {} wrong", answers.len(), wrong.len()));
         wrong.iter().for_each(|line| say(&format!("    {line}")));
         failed += wrong.len();
     }
     Ok((expected, failed))
 }
 
-/// The keys of tokens, and what becomes of them.
+/// A pending rotation of the token keys.
 struct Rotation {
     web: Web,
-    /// What the address says then, and who gets in by it.
+    /// The JWKS to serve after the rotation; `cases` are the attempts to run then.
     keys: Value,
     ways: Vec<Way>,
 }
 
 impl Rotation {
-    /// Has the broker learn the new keys, and takes the address away; gives the ways in from then on.
+    /// Serves the new keys until the broker has loaded them, then shuts the endpoint down. Returns
+    /// the cases to run afterwards.
     fn turn(self, log: &Path) -> io::Result<Vec<Way>> {
         let learned = || {
             let log = fs::read_to_string(log).unwrap_or_default();
-            log.matches("tokens are checked by new keys").count()
+            log.matches("loaded new JWKS keys").count()
         };
         let (before, deadline) = (learned(), Instant::now() + LEARNED_WITHIN);
         self.web.say(&self.keys.to_string());
         while learned() == before {
             if Instant::now() > deadline {
-                return Err(io::Error::other("the broker does not ask for new keys"));
+                return Err(io::Error::other("the broker did not reload the token keys"));
             }
-            // It asks by itself; nobody tells.
+            // The broker refreshes on its own schedule, so poll its log.
             thread::sleep(Duration::from_millis(50));
         }
         Ok(self.ways)
     }
 }
 
-/// Writes what the broker needs, and gives the ways in, now and later.
+/// Writes the broker's configuration and credentials. Returns the initial cases and the key
+/// rotation.
 fn prepare(dir: &Path, plan: &mut Plan, seeded: &mut Seeded) -> io::Result<(Vec<Way>, Rotation)> {
     let ours = Authority::new(dir, "ours")?;
     let theirs = Authority::new(dir, "theirs")?;
@@ -229,7 +234,7 @@ client-auth = "required"
 client-ca = "ours.pem"
 
 [[listeners]]
-name = "LOGINS"
+name = "SASL"
 address = "127.0.0.1:{logins}"
 protocol = "SASL_SSL"
 certificate = "server.crt"
@@ -280,7 +285,7 @@ protocol = "SASL_PLAINTEXT"
         ways: vec![
             way("a new key", true, logins, "SASL_SSL", bearer(token(&later, "2", now + 900)?)),
             way(
-                "a key of the past",
+                "a retired key",
                 false,
                 logins,
                 "SASL_SSL",
@@ -290,7 +295,7 @@ protocol = "SASL_PLAINTEXT"
     };
     let ways = vec![
         way("TLS", true, tls, "SSL", json!({})),
-        way("another authority", false, tls, "SSL", json!({ "ca": other })),
+        way("untrusted CA", false, tls, "SSL", json!({ "ca": other })),
         way("certificate", true, certificates, "SSL", shown(&alice)),
         way("no certificate", false, certificates, "SSL", json!({})),
         way("another's certificate", false, certificates, "SSL", shown(&mallory)),
@@ -318,7 +323,7 @@ protocol = "SASL_PLAINTEXT"
             login("SCRAM-SHA-512", "alice", "open sesame"),
         ),
         way(
-            "SCRAM-SHA-512, nobody",
+            "SCRAM-SHA-512, unknown user",
             false,
             logins,
             "SASL_SSL",
@@ -340,12 +345,12 @@ protocol = "SASL_PLAINTEXT"
             "SASL_PLAINTEXT",
             login("SCRAM-SHA-256", "alice", "open sesame"),
         ),
-        way("without a login", false, bare, "PLAINTEXT", json!({})),
+        way("without authentication", false, bare, "PLAINTEXT", json!({})),
     ];
     Ok((ways, rotation))
 }
 
-/// What a client says to each task.
+/// Runs the tasks in a client program and returns its result line for each.
 fn answers(client: &Program, tasks: &[String], log: &Path) -> io::Result<Vec<String>> {
     let mut command = client.command(&[]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log)?);
@@ -362,7 +367,7 @@ fn answers(client: &Program, tasks: &[String], log: &Path) -> io::Result<Vec<Str
     said
 }
 
-/// Runs one of our commands; gives what it says.
+/// Runs `corelog` and returns its stdout.
 fn corelog(arguments: &[&str]) -> io::Result<String> {
     let output = Command::new(place::corelog()?).args(arguments).output()?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! A broker that hears nothing for a while, and then of everything at once.
+//! Tests for a broker that misses metadata updates for a while and then receives them all at once.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use crate::machines::{Machines, Member, NATIVE, QUORUM, coordinators, everybody}
 use crate::replicas;
 
 const TOPIC: &str = "moved";
-/// Virtual time that nothing here takes if it happens at all.
+/// Virtual time limit for any expected event.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
-/// More decisions than coordinators keep without a snapshot.
+/// Enough metadata changes to make the coordinators take a snapshot.
 const DECISIONS: usize = 60;
-/// How long removing a file takes on a slow disk.
+/// How long deleting a file takes on a slow disk.
 const SLOW: Duration = Duration::from_secs(20);
-/// The one that is away.
+/// The broker that is isolated or paused.
 const AWAY: Member = Member::Broker(3);
 
 struct Stage {
@@ -36,7 +36,8 @@ struct Stage {
     cluster: Cluster,
 }
 
-/// A cluster whose brokers have so many shards, and a topic of four partitions on brokers 1, 2 and 4.
+/// Runs a scenario on a cluster with `shards` shards per broker and a four-partition topic on
+/// brokers 1, 2 and 4.
 fn play(shards: usize, story: impl AsyncFnOnce(&Stage)) {
     let sim = Sim::new(1);
     play_on(Machines::new(&sim, shards), story);
@@ -68,7 +69,8 @@ impl Stage {
         Admin::new(&self.cluster)
     }
 
-    /// Has `brokers` hold a partition, and waits until all of them have everything and nobody else has anything.
+    /// Reassigns a partition to `brokers` and waits until they are its only replicas and all in
+    /// sync.
     async fn give(&self, partition: i32, brokers: &[i32]) {
         self.ask_for(partition, brokers).await;
         let whole =
@@ -98,16 +100,16 @@ impl Stage {
 
     async fn write(&self, partition: i32, records: usize) {
         let producer = Producer::new(&self.cluster, ProducerConfig::default());
-        let producer = producer.expect("settings that agree");
-        // Large enough to go straight to the partition's own files.
+        let producer = producer.expect("the configuration is valid");
+        // Large enough to bypass the journal and go directly to the segment.
         let value = vec![b'.'; 16 << 10];
         for _ in 0..records {
             let sent = producer.send(Record::to(TOPIC).partition(partition).value(&value)).await;
-            sent.expect("there is room").await.expect("a healthy cluster acknowledges");
+            sent.expect("the buffer has capacity").await.expect("a healthy cluster acknowledges");
         }
     }
 
-    /// Has a partition move away from a broker that takes its time to remove the files.
+    /// Moves a partition off a broker whose disk is slow to delete the files.
     async fn take_away_slowly(&self, partition: i32) {
         let disk = self.sim.disk(AWAY.machine());
         let name = Latency { least: SLOW, spread: Duration::ZERO };
@@ -117,7 +119,8 @@ impl Stage {
         disk.heal();
     }
 
-    /// Has the broker that is away miss what is decided meanwhile, so that it hears of it by a snapshot.
+    /// Isolates the broker while `decided` runs, so that it receives those changes through a
+    /// snapshot.
     async fn while_away(&self, decided: impl AsyncFnOnce()) {
         let before = self.follow(0).await.end;
         self.sim.isolate(AWAY.machine(), true);
@@ -132,7 +135,7 @@ impl Stage {
             self.sim.end_process(coordinator.machine());
             self.machines.start(coordinator);
         }
-        assert!(self.follow(before).await.snapshot.is_some(), "there are records yet");
+        assert!(self.follow(before).await.snapshot.is_some(), "expected a snapshot, not records");
         self.sim.net().heal();
     }
 
@@ -146,7 +149,7 @@ impl Stage {
         Peer::connect(&self.world, &member.address(port).to_string(), config).await.ok()
     }
 
-    /// What the controller tells who has the metadata up to a version.
+    /// Fetches metadata from the controller, starting at `version`.
     async fn follow(&self, version: i64) -> FollowAnswer {
         let ask = Follow { broker: -1, version, wait_ms: 0, bytes_max: 1 << 20, part: None };
         loop {
@@ -155,7 +158,7 @@ impl Stage {
                 let asked = peer.call(PATIENCE, Vec::new(), |id, encoder| ask.encode(id, encoder));
                 if let Ok(answer) = asked.await {
                     let frame = Frame::parse(&answer).expect("a frame");
-                    return FollowAnswer::read(&frame).expect("an answer");
+                    return FollowAnswer::read(&frame).expect("a response");
                 }
             }
             self.world.sleep(PAUSE).await;
@@ -178,7 +181,8 @@ fn a_log_that_cannot_be_made_yet_holds_up_nothing_else() {
         stage.give(0, &[1, 2, 3]).await;
         stage.write(0, 1).await;
         stage.take_away_slowly(0).await;
-        // When the broker hears that the replica is its own again it still removes the files of the last one.
+        // When the replica is reassigned to the broker, the broker is still deleting the previous
+        // replica's files.
         stage.while_away(async || stage.ask_for(0, &[1, 2, 3]).await).await;
         stage.give(1, &[1, 2, 3]).await;
         stage.until(0, |it| !it.in_sync.contains(&3)).await;
@@ -191,7 +195,7 @@ fn a_broker_without_room_for_a_partition_leads_it_no_longer() {
     let mut machines = Machines::new(&Sim::new(1), 1);
     machines.without_room = Some(AWAY);
     play_on(machines, async |stage| {
-        // Each broker is to lead one of them.
+        // Each broker is initially assigned to lead one partition.
         let topic = NewTopic::named("spread").partitions(4).replication_factor(3);
         stage.admin().create_topic(&topic).await.expect("four brokers serve");
         let since = stage.world.now();
@@ -210,14 +214,16 @@ fn a_broker_without_room_for_a_partition_leads_it_no_longer() {
 #[test]
 fn a_replica_that_comes_back_to_another_shard_keeps_its_files() {
     play(2, async |stage| {
-        // Each goes to the shard that has fewer: 0 and 2 to the first one, 1 and 3 to the second.
+        // Each partition goes to the shard with fewer partitions: 0 and 2 to the first, 1 and 3 to
+        // the second.
         for partition in 0..4 {
             stage.give(partition, &[1, 2, 3]).await;
         }
         stage.write(1, 1).await;
         stage.give(0, &[1, 2, 4]).await;
         stage.take_away_slowly(1).await;
-        // Now both have one, and the first one gets it, while the second still removes what it had.
+        // Both shards now have one partition, so the first gets this one while the second is still
+        // deleting its old files.
         stage.give(1, &[1, 2, 3]).await;
         stage.write(1, 4).await;
         stage.world.sleep(2 * SLOW).await;
@@ -226,7 +232,7 @@ fn a_replica_that_comes_back_to_another_shard_keeps_its_files() {
     });
 }
 
-/// Whatever a leader says of the end once it is back, it is not what it knew before it was replaced.
+/// Checks that a deposed leader never reports its stale end offset after it returns.
 fn tells_no_old_end(be_away: impl Fn(&Sim, bool)) {
     play(1, async |stage| {
         stage.give(0, &[3]).await;
@@ -239,13 +245,13 @@ fn tells_no_old_end(be_away: impl Fn(&Sim, bool)) {
         let peer = stage.peer(AWAY, NATIVE).await.expect("it serves");
         let end = async || {
             let asked = peer.call(PATIENCE, Vec::new(), |id, encoder| ask.encode(id, encoder));
-            let answer = asked.await.expect("it answers");
+            let answer = asked.await.expect("the broker responds");
             let frame = Frame::parse(&answer).expect("a frame");
-            let told = offsets::AnswerView::read(&frame).expect("an answer").outcomes().next();
+            let told = offsets::AnswerView::read(&frame).expect("a response").outcomes().next();
             told.filter(|it| !it.error.is_error()).map(|it| it.offset)
         };
         assert_eq!(end().await, Some(1));
-        // Of all that waits for it, the news come last.
+        // Delay the metadata update until after the broker's other pending input.
         let hear_no_news = || {
             coordinators()
                 .for_each(|it| stage.sim.net().set_cut(it.machine(), AWAY.machine(), true));

@@ -1,4 +1,4 @@
-//! What goes wrong in a story: processes, power, disks and the network, as a seed decides.
+//! Injects process, power, disk and network faults into a simulated cluster, as chosen by a seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,28 +16,30 @@ use crate::machines::{
 };
 use crate::renewal;
 
-/// Longer than a broker waits for others to take over, for its clients and for its own shards, all together.
+/// Shutdown timeout: longer than a broker's combined waits for leadership transfer, clients and
+/// shards.
 const STOPPED_WITHIN: Duration = Duration::from_secs(40);
-/// How long a request is waited for, in a cluster that may not be able to decide.
+/// Timeout for admin requests, since the cluster may have no quorum.
 const WISH_MAX: Duration = Duration::from_secs(2);
-/// After this time nobody is taken for alive who is not, and every disk was read once.
+/// Time after which all dead nodes have been detected and every disk has been scrubbed once.
 const SETTLED: Duration = Duration::from_secs(4);
-/// How long a broker may take to notice that its disk had failed.
+/// How long a broker may take to detect a past disk failure.
 const EXCUSED: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// A member may be ended after any of so many operations of its disk, if it does them in time.
+/// A crash point is chosen among this many upcoming disk operations.
 const POINTS: u64 = 100;
 const POINT_REACHED_WITHIN: Duration = Duration::from_secs(2);
 
-/// What happened how often: its name, and its number in the fault matrix.
+/// Event counts, keyed by name and fault matrix number.
 pub(crate) type Marks = BTreeMap<(&'static str, &'static str), u64>;
 
-/// Why a member may give up.
+/// An acceptable reason for a node to exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Excuse {
-    /// Its disk was damaged: it may refuse what it finds.
+    /// The node's disk was damaged, so it may reject its directory.
     Damaged,
-    /// Its disk fails, or did before this time: it may end, and start again on what is there.
+    /// The node's disk is failing, or was until recently, so it may exit before this deadline and
+    /// restart on the same data.
     Failing(Option<Nanos>),
 }
 
@@ -48,7 +50,7 @@ pub(crate) struct Attack {
     pub(crate) marks: Marks,
     down: Vec<Member>,
     excused: BTreeMap<Member, Excuse>,
-    /// Comes back only when everything is healed.
+    /// A node that stays down until all faults are healed.
     away: Option<Member>,
 }
 
@@ -58,7 +60,7 @@ impl Attack {
         Self { machines, world, seeded, marks, down, excused, away: None }
     }
 
-    /// One fault, and the time until the next. Some of those who are down come back.
+    /// Injects one fault, restarts some of the stopped nodes, and waits a random time.
     pub(crate) async fn strike(&mut self) {
         let broker = Member::Broker(1 + self.seeded.below(BROKERS.into()) as u8);
         let coordinator = Member::Coordinator(1 + self.seeded.below(COORDINATORS.into()) as u8);
@@ -175,9 +177,9 @@ impl Attack {
         }
     }
 
-    /// Asks a member to stop, which it must do in time, whatever else is wrong.
+    /// Shuts a node down gracefully, which must finish in time regardless of other faults.
     async fn stop(&mut self, member: Member) {
-        // One that stands still does not hear of it.
+        // A paused node would not receive the signal.
         self.machines.sim.set_paused(member.machine(), false);
         if !self.down.contains(&member) {
             self.machines.sim.stop(member.machine());
@@ -188,7 +190,7 @@ impl Attack {
         }
     }
 
-    /// As an operator does for a new version: one after the other, each when the one before has caught up.
+    /// Performs a rolling restart, waiting for each broker to catch up before stopping the next.
     async fn restart_in_turn(&mut self) {
         for broker in brokers() {
             self.make_whole().await;
@@ -202,12 +204,12 @@ impl Attack {
         self.note_down(member);
     }
 
-    /// Ends a member when it has done so many more operations on its disk: what it would do next is not done.
+    /// Kills a node after a random number of further disk operations.
     async fn end_at_a_point(&mut self, member: Member) {
         let disk = self.machines.sim.disk(member.machine());
         let last = disk.ops() + self.seeded.below(POINTS);
         disk.set_faults(DiskFaults { halt_after_ops: Some(last), ..disk.faults() });
-        // One that has little to write may not get that far.
+        // A mostly idle node may not reach the crash point.
         let _reached = self.world.timeout(POINT_REACHED_WITHIN, disk.halted()).await;
         self.kill(member);
     }
@@ -237,13 +239,14 @@ impl Attack {
         members.into_iter().for_each(|it| self.machines.start(it));
     }
 
-    /// Whoever has given up must have had a reason. It is down from then on.
+    /// Checks that every node that exited with an error had an expected reason, and marks it as
+    /// down.
     fn judge_given_up(&mut self) {
         for (member, why) in self.machines.given_up() {
             let now = self.world.now();
             match self.excused.get(&member) {
                 Some(Excuse::Damaged) => {
-                    tracing::info!(?member, why, "what it found was refused");
+                    tracing::info!(?member, why, "the node rejected its damaged directory");
                     self.mark("", "a damaged disk was refused");
                     self.machines.sim.replace_disk(member.machine(), self.seeded.bits());
                     self.excused.remove(&member);
@@ -255,13 +258,13 @@ impl Attack {
                     self.machines.sim.end_process(member.machine());
                     self.machines.sim.disk(member.machine()).set_faults(faults);
                 }
-                _ => panic!("{member:?} has given up: {why}"),
+                _ => panic!("{member:?} exited unexpectedly: {why}"),
             }
             self.note_down(member);
         }
     }
 
-    /// Gives a partition to three brokers of the four.
+    /// Reassigns a partition to three of the four brokers.
     async fn move_partition(&mut self) {
         let mut to: Vec<i32> = (1..=BROKERS.into()).collect();
         while to.len() > REPLICAS.into() {
@@ -273,7 +276,8 @@ impl Attack {
         self.request(async |admin| admin.reassign(&moves).await.is_ok()).await;
     }
 
-    /// Takes a replica from a broker and gives it back before the broker may have heard of the first.
+    /// Moves a replica off a broker and back, possibly before the broker has received the first
+    /// change.
     async fn move_and_back(&mut self) {
         let partition = self.seeded.below(PARTITIONS.unsigned_abs().into()) as i32;
         let pause = Duration::from_millis(self.seeded.below(400));
@@ -294,14 +298,14 @@ impl Attack {
         self.request(there_and_back).await;
     }
 
-    /// Asks for something. Often nobody answers, or it is refused.
+    /// Sends an admin request, which often times out or is rejected.
     async fn request(&self, request: impl AsyncFnOnce(Admin) -> bool) {
         let asked = async { request(Admin::new(&connect(&self.world, false).await)).await };
         let granted = self.world.timeout(WISH_MAX, asked).await;
         tracing::info!(?granted, "a request");
     }
 
-    /// The network and the disks are as good as new, and everybody goes on.
+    /// Clears all network and disk faults and resumes paused nodes.
     fn heal(&mut self) {
         self.machines.sim.net().heal();
         for member in everybody() {
@@ -316,7 +320,7 @@ impl Attack {
         }
     }
 
-    /// Everything is healed, and everybody runs.
+    /// Clears all faults and restarts all stopped nodes.
     pub(crate) fn restore(&mut self) {
         self.heal();
         self.down.extend(self.away.take());
@@ -324,7 +328,7 @@ impl Attack {
         self.start(down);
     }
 
-    /// Starts again whoever gives up with a reason. Does not end.
+    /// Restarts nodes that exit for an expected reason. Never returns.
     pub(crate) async fn tend(&mut self) {
         loop {
             self.judge_given_up();
@@ -334,7 +338,8 @@ impl Attack {
         }
     }
 
-    /// Heals everything and waits until every disk has everything that is committed, and nothing is wrong on it.
+    /// Clears all faults and waits until every replica has all committed data and no damage
+    /// remains.
     pub(crate) async fn make_whole(&mut self) {
         self.restore();
         let world = self.world.clone();
@@ -346,13 +351,14 @@ impl Attack {
         self.excused.clear();
     }
 
-    /// One broker is away and comes back when another one has gone, which stays away. With the others that is enough.
+    /// Kills one broker and restarts it after killing a second, which stays down. The remaining
+    /// brokers must suffice.
     pub(crate) async fn leave_one_away(&mut self) {
         self.make_whole().await;
         let first = 1 + self.seeded.below(BROKERS.into()) as u8;
         let second = (first + self.seeded.below(u64::from(BROKERS) - 1) as u8) % BROKERS + 1;
         let (first, second) = (Member::Broker(first), Member::Broker(second));
-        tracing::info!(?first, ?second, "one is away, then the other");
+        tracing::info!(?first, ?second, "killing one broker, then another");
         self.mark("F2", "a broker comes back, another one stays away");
         self.machines.sim.end_process(first.machine());
         self.world.sleep(Duration::from_millis(self.seeded.below(4_000))).await;
@@ -367,15 +373,16 @@ impl Attack {
         self.excuse(broker);
     }
 
-    /// Its disk fails from now on.
+    /// Records that the broker's disk is failing from now on.
     fn excuse(&mut self, broker: Member) {
-        // One that was damaged before may still refuse what it finds.
+        // A previously damaged broker may still reject its directory.
         if self.excused.get(&broker) != Some(&Excuse::Damaged) {
             self.excused.insert(broker, Excuse::Failing(None));
         }
     }
 
-    // What only one disk had would be gone for good with it, so the others must have everything before it is harmed.
+    // Data that exists on only one disk would be lost with it, so all replicas must catch up before
+    // a disk is harmed.
 
     async fn replace_disk(&mut self, member: Member) {
         self.make_whole().await;
@@ -383,7 +390,8 @@ impl Attack {
         self.note_down(member);
     }
 
-    /// Two brokers start with each other's disk, which both must refuse, and then with their own.
+    /// Starts two brokers with each other's disks, which both must reject, and then swaps the disks
+    /// back.
     async fn swap_disks(&mut self, one: Member, other: Member) {
         self.make_whole().await;
         let sim = self.machines.sim.clone();
@@ -401,13 +409,13 @@ impl Attack {
             assert!(ended.await.is_ok(), "{broker:?} works with another broker's disk");
         }
         let refused = self.machines.given_up().len();
-        assert_eq!(refused, 2, "a broker that finds another one's disk says so");
+        assert_eq!(refused, 2, "both brokers must reject the other's disk");
         sim.end_process(one.machine());
         sim.end_process(other.machine());
         swap();
     }
 
-    /// Flips bits in segments that nothing is added to any more, under the broker that runs.
+    /// Flips bits in the sealed segments of a running broker.
     async fn rot(&mut self, broker: Member) {
         self.make_whole().await;
         let disk = self.machines.sim.disk(broker.machine());
@@ -420,7 +428,7 @@ impl Attack {
         }
     }
 
-    /// The device gives a segment no more, until it is healed.
+    /// Makes reads of one sealed segment fail until the disk is healed.
     async fn fail_reads(&mut self, broker: Member) {
         self.make_whole().await;
         let segments = self.sealed_segments(broker);
@@ -433,12 +441,12 @@ impl Attack {
         let mut segments = self.machines.sim.disk(broker.machine()).files();
         segments.retain(|path| path.extension().is_some_and(|it| it == "log"));
         segments.sort();
-        // The last one of each partition still grows.
+        // The last segment of each partition is still active.
         let sealed = segments.windows(2).filter(|pair| pair[0].parent() == pair[1].parent());
         sealed.map(|pair| pair[0].clone()).collect()
     }
 
-    /// Damages what lies on the disk of a member while it is down.
+    /// Kills a node and damages its files.
     async fn damage(&mut self, fault: Fault, member: Member) {
         self.make_whole().await;
         self.kill(member);
@@ -458,7 +466,7 @@ impl Attack {
     }
 }
 
-/// Waits until everybody is there, every coordinator votes, and every replica has everything that is committed.
+/// Waits until all brokers are up, all coordinators are voters, and all replicas are in sync.
 pub(crate) async fn until_whole(cluster: &Cluster) {
     loop {
         let admin = Admin::new(cluster);

@@ -1,4 +1,4 @@
-//! Damage to files on simulated disks.
+//! Corrupts files on simulated disks.
 
 use std::path::PathBuf;
 
@@ -6,10 +6,11 @@ use runtime::sim::SimDisk;
 use tests::seeded::Seeded;
 
 const BLOCK: u64 = 4096;
-/// What is cut off a file at most, bytes.
+/// Maximum number of bytes to truncate from a file.
 const CUT_MAX: u64 = 1 << 20;
 
-/// The files whose path has one of these parts; all if there are none. Empty ones and the lock are left out.
+/// The files whose path contains one of `parts`, or all files if `parts` is empty. Skips empty
+/// files and the lock file.
 fn files(disk: &SimDisk, parts: &[&str]) -> Vec<PathBuf> {
     let mut files = disk.files();
     files.retain(|path| {
@@ -24,7 +25,7 @@ fn any(files: &[PathBuf], seeded: &mut Seeded) -> Option<PathBuf> {
     files.get(seeded.below(files.len() as u64) as usize).cloned()
 }
 
-/// Flips up to three bits in such files, where something was written.
+/// Flips up to three bits in non-zero blocks of the matching files.
 pub(crate) fn flip_some(disk: &SimDisk, parts: &[&str], seeded: &mut Seeded) {
     let files = files(disk, parts);
     for _ in 0..=seeded.below(3) {
@@ -45,7 +46,7 @@ pub(crate) fn flip_some(disk: &SimDisk, parts: &[&str], seeded: &mut Seeded) {
     }
 }
 
-/// Exchanges two blocks of a file, as a write that went to the wrong place does.
+/// Swaps two blocks of a file, simulating misdirected writes.
 pub(crate) fn swap_blocks(disk: &SimDisk, seeded: &mut Seeded) {
     let mut files = files(disk, &[".log", "/ring-"]);
     let blocks = |path: &PathBuf| disk.peek(path).map_or(0, |it| it.len() as u64 / BLOCK);
@@ -55,20 +56,20 @@ pub(crate) fn swap_blocks(disk: &SimDisk, seeded: &mut Seeded) {
     let mut bytes = disk.peek(&path).unwrap_or_default();
     let (low, high) = (one.min(other) * BLOCK, one.max(other) * BLOCK);
     if low < high {
-        tracing::info!(path = %path.display(), low, high, "two blocks change places");
+        tracing::info!(path = %path.display(), low, high, "two blocks are swapped");
         let (before, after) = bytes.split_at_mut(high as usize);
         before[low as usize..][..BLOCK as usize].swap_with_slice(&mut after[..BLOCK as usize]);
-        disk.plant(&path, &bytes).expect("there is room");
+        disk.plant(&path, &bytes).expect("the disk has space");
     }
 }
 
-/// Cuts bytes off the end of a file.
+/// Truncates a random file.
 pub(crate) fn cut_short(disk: &SimDisk, seeded: &mut Seeded) {
     let Some(path) = any(&files(disk, &[".log", "/ring-", ".index"]), seeded) else { return };
     let bytes = disk.peek(&path).unwrap_or_default();
-    // Mostly a little.
+    // Prefer small truncations.
     let most = [512, 8 * BLOCK, CUT_MAX][seeded.below(3) as usize].min(bytes.len() as u64);
     let left = bytes.len() - 1 - seeded.below(most) as usize;
-    tracing::info!(path = %path.display(), left, of = bytes.len(), "a file is cut short");
-    disk.plant(&path, &bytes[..left]).expect("there is room");
+    tracing::info!(path = %path.display(), left, of = bytes.len(), "a file is truncated");
+    disk.plant(&path, &bytes[..left]).expect("the disk has space");
 }

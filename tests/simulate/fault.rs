@@ -1,6 +1,6 @@
-//! What can go wrong in a story, with its number in the fault matrix of `docs/reliability.md`.
+//! The simulated faults, with their numbers in the fault matrix of `docs/reliability.md`.
 
-/// One kind of trouble. A broker and a coordinator that it may concern are drawn with it.
+/// A kind of fault. The affected broker and coordinator are chosen at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     KillBroker,
@@ -48,7 +48,7 @@ pub(crate) enum Fault {
     JumpClock,
 }
 
-/// Every fault: its number, and what a report calls it. A long run must have had them all.
+/// Every fault with its number and its name in reports. A long run must inject all of them.
 pub(crate) const FAULTS: &[(Fault, &str, &str)] = &[
     (Fault::KillBroker, "F1", "a broker is killed"),
     (Fault::KillBrokers, "F3", "all brokers are killed"),
@@ -57,15 +57,15 @@ pub(crate) const FAULTS: &[(Fault, &str, &str)] = &[
     (Fault::KillAgain, "F5", "a broker is killed again while it recovers"),
     (Fault::KillCoordinator, "F6", "a coordinator is killed"),
     (Fault::KillCoordinators, "F6", "all coordinators are killed"),
-    (Fault::PauseBroker, "F7", "a broker stands still"),
-    (Fault::PauseCoordinator, "F7", "a coordinator stands still"),
-    (Fault::PauseTwo, "F8", "two brokers stand still, a third loses its power"),
+    (Fault::PauseBroker, "F7", "a broker is paused"),
+    (Fault::PauseCoordinator, "F7", "a coordinator is paused"),
+    (Fault::PauseTwo, "F8", "two brokers are paused, a third loses power"),
     (Fault::StopBroker, "F9", "a broker is asked to stop"),
     (Fault::StopCoordinator, "F9", "a coordinator is asked to stop"),
     (Fault::RestartInTurn, "F9", "brokers are restarted in turn"),
     (Fault::CutPower, "F12", "a broker loses its power"),
     (Fault::CutCoordinatorsPower, "F12", "a coordinator loses its power"),
-    (Fault::CutAllPower, "F13", "everybody loses the power"),
+    (Fault::CutAllPower, "F13", "all nodes lose power"),
     (Fault::FailSync, "F15", "a disk fails to sync"),
     (Fault::FailWrite, "F16", "a disk fails to write"),
     (Fault::FailReads, "F17", "a part of a disk cannot be read"),
@@ -82,15 +82,15 @@ pub(crate) const FAULTS: &[(Fault, &str, &str)] = &[
     (Fault::SwapDisks, "F28", "two brokers' disks are exchanged"),
     (Fault::Isolate, "F29", "a broker is cut off"),
     (Fault::IsolateCoordinator, "F29", "a coordinator is cut off"),
-    (Fault::Deafen, "F30", "a broker hears nobody"),
-    (Fault::Mute, "F30", "nobody hears a broker"),
+    (Fault::Deafen, "F30", "a broker's inbound traffic is dropped"),
+    (Fault::Mute, "F30", "a broker's outbound traffic is dropped"),
     (Fault::Estrange, "F31", "two brokers do not see each other"),
     (Fault::SlowNetwork, "F32", "the network is slow"),
     (Fault::BreakConnections, "F33", "connections break"),
     (Fault::Move, "F35", "a partition moves"),
     (Fault::MoveAndBack, "F35", "a replica goes and comes back at once"),
     (Fault::ReplaceCoordinatorsDisk, "F36", "a coordinator's disk is replaced"),
-    (Fault::RenewTopic, "F37", "a topic is made anew"),
+    (Fault::RenewTopic, "F37", "a topic is recreated"),
     (Fault::ElectPreferred, "", "preferred replicas are to lead"),
     (Fault::JumpClock, "F40", "the clock jumps"),
 ];

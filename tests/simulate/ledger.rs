@@ -1,5 +1,5 @@
-//! Transactions while everything else of a story goes on: all or nothing of each one is there in the end, whatever strikes, and
-//! who reads committed records never sees anything else.
+//! A transactional workload that runs during the faults. Each transaction must be atomic, and
+//! `read_committed` consumers must see only committed records.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,15 +19,15 @@ use crate::load::{connect, records};
 pub(crate) const LEDGER: &str = "ledger";
 pub(crate) const PARTITIONS: i32 = 2;
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a commit, or anything else that a producer asks for, is tried; and how long a transaction may be open.
+/// The transaction timeout, also used as the timeout for commits and other producer calls.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What all transactional clients of a story share.
+/// State shared by all transactional clients of a schedule.
 #[derive(Clone)]
 pub(crate) struct Ledger {
     history: Rc<RefCell<Vec<Entry>>>,
     writers: RefCell<Vec<String>>,
-    /// Clients go on until it closes.
+    /// Clients run until this gate closes.
     running: Gate,
 }
 
@@ -40,12 +40,12 @@ impl Ledger {
         self.history.borrow_mut().push(entry);
     }
 
-    /// Writes one transaction after the other to any partitions.
+    /// Spawns a producer that writes transactions to random partitions.
     pub(crate) fn write(&self, world: &World, id: u64, seed: u64) {
         let name = format!("ledger-{id}");
         self.writers.borrow_mut().push(name.clone());
         let (this, world) = (self.clone(), world.clone());
-        let pass = self.running.enter().expect("the story has only begun");
+        let pass = self.running.enter().expect("the workload is still running");
         let there = world.clone();
         world.spawn(TaskClass::Serve, async move {
             let mut writer = Writer {
@@ -54,12 +54,12 @@ impl Ledger {
                 world: there,
                 name,
                 seeded: Seeded::new(seed),
-                // No other writer of the story has these values.
+                // A value range that no other producer uses.
                 next: (1_000 + id) << 32,
             };
             while !writer.ledger.running.is_closing() {
                 if !writer.transaction().await || writer.seeded.chance(10) {
-                    // As after a crash: whoever comes next ends what was left open.
+                    // Simulate a crash: the new producer aborts any open transaction.
                     writer.producer = producer(&writer.world, &writer.name).await;
                 }
             }
@@ -67,10 +67,10 @@ impl Ledger {
         });
     }
 
-    /// Reads everything from the start.
+    /// Spawns a consumer that reads the topic from the beginning.
     pub(crate) fn read(&self, world: &World, name: &'static str, isolation: Isolation) {
         let (this, there) = (self.clone(), world.clone());
-        let pass = self.running.enter().expect("the story has only begun");
+        let pass = self.running.enter().expect("the workload is still running");
         world.spawn(TaskClass::Serve, async move {
             let consumer = reader(&there, isolation).await;
             while !this.running.is_closing() {
@@ -90,11 +90,12 @@ impl Ledger {
         });
     }
 
-    /// Ends the clients, and whatever is open; reads everything in both ways, and gives the history.
+    /// Stops the clients, aborts open transactions, reads the topic at both isolation levels, and
+    /// returns the history.
     pub(crate) async fn finish(self, world: &World) -> Vec<Entry> {
         self.running.close().await;
         for name in self.writers.take() {
-            // Taking the id aborts what its last producer has left.
+            // Initializing the transactional ID aborts the previous producer's open transaction.
             while producer(world, &name).await.begin().await.is_err() {
                 world.sleep(PAUSE).await;
             }
@@ -110,7 +111,7 @@ impl Ledger {
                         Err(_) => world.sleep(PAUSE).await,
                     }
                 };
-                // A leader that was cut off and replaced may still answer, with the end that it knew.
+                // An isolated, deposed leader may still respond with a stale end offset.
                 let acknowledged = self.acknowledged_end(partition);
                 tracing::info!(partition, end, acknowledged, "the ledger is drained");
                 let end = end.max(acknowledged);
@@ -133,7 +134,7 @@ impl Ledger {
         self.history.take()
     }
 
-    /// The offset behind the last record of a partition that was acknowledged.
+    /// The offset after the partition's last acknowledged record.
     fn acknowledged_end(&self, partition: i32) -> i64 {
         let (name, mut end) = (name_of(partition), 0);
         for entry in self.history.borrow().iter() {
@@ -159,7 +160,7 @@ async fn producer(world: &World, id: &str) -> Producer {
         ..ProducerConfig::default()
     };
     let cluster = connect(world, false).await;
-    Producer::new(&cluster, config).expect("settings that agree")
+    Producer::new(&cluster, config).expect("the configuration is valid")
 }
 
 async fn reader(world: &World, isolation: Isolation) -> Consumer {
@@ -178,12 +179,13 @@ struct Writer {
     name: String,
     producer: Producer,
     seeded: Seeded,
-    /// Rising, and unique in the whole history.
+    /// The next record value; increasing and unique in the history.
     next: u64,
 }
 
 impl Writer {
-    /// One of them, from its beginning to its end, which goes to the history. Gives whether the producer may go on.
+    /// Runs one transaction and records it in the history. Returns whether the producer is still
+    /// usable.
     async fn transaction(&mut self) -> bool {
         let began = self.world.now().get();
         if let Err(error) = self.producer.begin().await {

@@ -1,4 +1,4 @@
-//! Clients of a simulated cluster, and the history of what they saw.
+//! The clients of a simulated cluster and the history of their operations.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,28 +18,28 @@ use crate::machines::{KAFKA, NATIVE, bootstrap};
 
 pub(crate) const TOPIC: &str = "story";
 pub(crate) const PARTITIONS: i32 = 3;
-/// A send that is not answered after this time is given up: shorter than a story, longer than an election.
+/// The delivery timeout: longer than an election but shorter than a schedule.
 const DELIVERY: Duration = Duration::from_secs(40);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What all clients share.
+/// State shared by all clients.
 #[derive(Clone, Default)]
 pub(crate) struct Load(Rc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     history: RefCell<Vec<Entry>>,
-    /// Clients come to an end.
+    /// Set to stop the clients.
     over: Cell<bool>,
-    /// Clients, and records whose outcome is not known yet.
+    /// Number of running clients plus records with a pending outcome.
     open: Cell<usize>,
     closed: Notify,
     acknowledged: Cell<u64>,
-    /// The last offset of each partition that was acknowledged.
+    /// The last acknowledged offset of each partition.
     ends: RefCell<BTreeMap<i32, i64>>,
 }
 
-/// A client or a record that is under way.
+/// A guard that counts a running client or an in-flight record.
 struct Open(Load);
 
 impl Open {
@@ -65,7 +65,7 @@ fn name_of(partition: i32) -> String {
     format!("{TOPIC}/{partition}")
 }
 
-/// A connection to the cluster, as soon as there is one.
+/// Connects to the cluster, retrying until it succeeds.
 pub(crate) async fn connect(world: &World, native: bool) -> Cluster {
     let base = match native {
         true => ClusterConfig::native(&bootstrap(NATIVE)),
@@ -74,7 +74,7 @@ pub(crate) async fn connect(world: &World, native: bool) -> Cluster {
     connect_to(world, base).await
 }
 
-/// The same to brokers of the caller's.
+/// Connects to the brokers in `base`, retrying until it succeeds.
 pub(crate) async fn connect_to(world: &World, base: ClusterConfig) -> Cluster {
     let config = ClusterConfig {
         connect_timeout: Duration::from_millis(500),
@@ -89,7 +89,7 @@ pub(crate) async fn connect_to(world: &World, base: ClusterConfig) -> Cluster {
     }
 }
 
-/// Makes a topic, with three replicas of which two must be in sync.
+/// Creates a topic with replication factor 3 and `min.insync.replicas=2`.
 pub(crate) async fn create_topic(cluster: &Cluster, name: &str, partitions: i32) {
     let topic = NewTopic::named(name)
         .partitions(partitions)
@@ -111,7 +111,8 @@ pub(crate) async fn create_topic(cluster: &Cluster, name: &str, partitions: i32)
 }
 
 impl Load {
-    /// Writes to any partition until it is over, with pauses of `pause_max` milliseconds at most.
+    /// Spawns a producer that writes to random partitions, pausing up to `pause_max` milliseconds
+    /// between records.
     pub(crate) fn write(&self, world: &World, (id, seed): (u64, u64), pause_max: u64) {
         let (load, open, there) = (self.clone(), Open::new(self), world.clone());
         world.spawn(TaskClass::Serve, async move {
@@ -122,13 +123,14 @@ impl Load {
                 writer.send(partition, seeded.below(600) as usize).await;
                 there.sleep(Duration::from_millis(seeded.below(pause_max))).await;
             }
-            // Says whether ids were refused; the receipts tell the rest.
+            // Ignore the result, which only reports rejected producer IDs. The receipts carry each
+            // record's outcome.
             drop(writer.producer.close().await);
             drop(open);
         });
     }
 
-    /// Reads everything from the start until it is over.
+    /// Spawns a consumer that reads the topic from the beginning until the load stops.
     pub(crate) fn read(&self, world: &World, name: &'static str, native: bool) {
         let (load, open, there) = (self.clone(), Open::new(self), world.clone());
         world.spawn(TaskClass::Serve, async move {
@@ -155,7 +157,8 @@ impl Load {
         self.0.acknowledged.get()
     }
 
-    /// A record in every partition, after everything was healed. Returns when all are acknowledged.
+    /// Writes a record to every partition after the faults are healed, and returns when all are
+    /// acknowledged.
     pub(crate) async fn prove_progress(&self, world: &World, id: u64, seed: u64) {
         let writer = Writer::new(self, world, id, &mut Seeded::new(seed)).await;
         for partition in 0..PARTITIONS {
@@ -163,7 +166,7 @@ impl Load {
         }
     }
 
-    /// Ends the clients, reads everything once more and gives the history.
+    /// Stops the clients, reads the whole topic once more, and returns the history.
     pub(crate) async fn finish(self, world: &World) -> Vec<Entry> {
         self.0.over.set(true);
         while self.0.open.get() > 0 {
@@ -171,7 +174,8 @@ impl Load {
         }
         let consumer = reader(world, false).await;
         let mut drained: Vec<Vec<(u64, u64)>> = vec![Vec::new(); PARTITIONS as usize];
-        // Not up to what a broker says is the end: one that no longer leads may not know that yet.
+        // Read up to the acknowledged offsets, because a deposed leader may report a stale end
+        // offset.
         let ends = self.0.ends.take();
         for (partition, end) in ends {
             while consumer.position(TOPIC, partition).is_none_or(|at| at <= end) {
@@ -189,10 +193,10 @@ impl Load {
     }
 }
 
-/// A consumer of the whole topic.
+/// Creates a consumer of the whole topic.
 async fn reader(world: &World, native: bool) -> Consumer {
     let cluster = connect(world, native).await;
-    // Nothing is ever deleted here, so an offset that is gone is an offence.
+    // No records are deleted here, so an out-of-range offset is a bug.
     let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..ConsumerConfig::default() };
     let consumer = Consumer::new(&cluster, config);
     while consumer.assign_topic(TOPIC, Seek::Offset(0)).await.is_err() {
@@ -201,7 +205,7 @@ async fn reader(world: &World, native: bool) -> Consumer {
     consumer
 }
 
-/// Offsets and values of what was read.
+/// The offsets and values of the fetched records.
 pub(crate) fn records(fetched: &Fetched) -> Vec<(u64, u64)> {
     let value = |value: Option<&[u8]>| {
         let head = value.and_then(|it| it.first_chunk());
@@ -215,7 +219,7 @@ struct Writer {
     world: World,
     name: String,
     producer: Producer,
-    /// Unique in the whole history, and rising.
+    /// The next record value; increasing and unique in the history.
     next: Cell<u64>,
 }
 
@@ -230,14 +234,14 @@ impl Writer {
             ..ProducerConfig::default()
         };
         let cluster = connect(world, native).await;
-        let producer = Producer::new(&cluster, config).expect("settings that agree");
+        let producer = Producer::new(&cluster, config).expect("the configuration is valid");
         let name = format!("writer-{id}");
         load.note(Entry::Writer { w: name.clone(), idempotent });
         let (load, world) = (load.clone(), world.clone());
         Self { load, world, name, producer, next: Cell::new(id << 32) }
     }
 
-    /// Sends a record and does not wait for its outcome, which goes to the history.
+    /// Sends a record without waiting. Its outcome is recorded in the history.
     async fn send(&self, partition: i32, bytes: usize) {
         let (value, began) = (self.value(), instant(&self.world));
         let sent = self.accept(partition, value, bytes).await;
@@ -253,7 +257,7 @@ impl Writer {
         });
     }
 
-    /// The same, for whoever wants to know whether it was acknowledged.
+    /// Sends a record and returns whether it was acknowledged.
     async fn send_and_wait(&self, partition: i32) -> bool {
         let (value, began) = (self.value(), instant(&self.world));
         let outcome = match self.accept(partition, value, 0).await {

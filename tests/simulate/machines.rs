@@ -1,4 +1,4 @@
-//! The members of a cluster on simulated machines: started, killed, cut off, and given other disks.
+//! Runs coordinators and brokers on simulated machines.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ use runtime::sim::{NodeId, Sim};
 use runtime::sync::Notify;
 
 pub(crate) const COORDINATORS: u8 = 3;
-/// One more than a partition has replicas.
+/// Number of brokers: one more than the replication factor.
 pub(crate) const BROKERS: u8 = 4;
-/// Shards of a broker at most.
+/// Maximum number of shards per broker.
 const SHARDS_MAX: usize = 3;
-/// What a partition has.
+/// The replication factor.
 pub(crate) const REPLICAS: u8 = 3;
 
-/// One process, on a machine of its own.
+/// A cluster node: one process on its own machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Member {
     Coordinator(u8),
@@ -33,7 +33,7 @@ impl Member {
         NodeId(self.number().into())
     }
 
-    /// The last part of its address.
+    /// The last octet of the node's IP address.
     fn number(self) -> u8 {
         match self {
             Self::Coordinator(id) => id,
@@ -58,7 +58,7 @@ pub(crate) fn everybody() -> impl Iterator<Item = Member> {
     coordinators().chain(brokers())
 }
 
-/// Where clients ask first.
+/// The bootstrap servers for the given port.
 pub(crate) fn bootstrap(port: u16) -> String {
     let addresses: Vec<String> = brokers().map(|it| it.address(port).to_string()).collect();
     addresses.join(",")
@@ -72,19 +72,19 @@ pub(crate) const QUORUM: u16 = 9500;
 #[derive(Clone)]
 pub(crate) struct Machines {
     pub(crate) sim: Sim,
-    /// Shards of each broker when it is first started.
+    /// Number of shards per broker at its first start.
     shards: usize,
-    /// A broker that may own no partition.
+    /// A broker whose partition limit is 0.
     pub(crate) without_room: Option<Member>,
-    /// How often each was started, and how many shards it had last.
+    /// Each broker's start count and most recent shard count.
     starts: Rc<RefCell<BTreeMap<u8, (usize, usize)>>>,
-    /// Who ended without being killed, and how.
+    /// The results of nodes that exited without being killed.
     ended: Rc<RefCell<BTreeMap<Member, Result<(), String>>>>,
     ends: Rc<Notify>,
 }
 
 impl Machines {
-    /// None of them runs yet.
+    /// Creates the machines with no node running yet.
     pub(crate) fn new(sim: &Sim, shards: usize) -> Self {
         Self {
             sim: sim.clone(),
@@ -96,8 +96,8 @@ impl Machines {
         }
     }
 
-    /// How many shards a broker has this time: every other start changes their number, unless its disk
-    /// may have no room for other journals.
+    /// The shard count for a broker's next start. Every second start changes it, unless the disk
+    /// may lack space for new journals.
     fn next_shards(&self, id: u8) -> usize {
         let faults = self.sim.disk(Member::Broker(id).machine()).faults();
         let mut starts = self.starts.borrow_mut();
@@ -109,7 +109,7 @@ impl Machines {
         *last
     }
 
-    /// Starts a member on whatever its disk holds.
+    /// Starts a node with the current contents of its disk.
     pub(crate) fn start(&self, member: Member) {
         let ended = Rc::clone(&self.ended);
         ended.borrow_mut().remove(&member);
@@ -137,14 +137,14 @@ impl Machines {
         });
     }
 
-    /// Waits until a member has ended by itself.
+    /// Waits until a node exits by itself.
     pub(crate) async fn until_ended(&self, member: Member) {
         while !self.ended.borrow().contains_key(&member) {
             self.ends.notified().await;
         }
     }
 
-    /// Members that gave up by themselves since this was last asked, and why.
+    /// The nodes that exited with an error since the last call, with their errors.
     pub(crate) fn given_up(&self) -> Vec<(Member, String)> {
         let mut ended = self.ended.borrow_mut();
         let gone = ended.extract_if(.., |_, outcome| outcome.is_err());
@@ -152,7 +152,7 @@ impl Machines {
     }
 }
 
-/// Small enough that journals wrap, segments roll and snapshots are taken within seconds.
+/// Sizes small enough that journals wrap, segments roll and snapshots are taken within seconds.
 pub(crate) fn tiny() -> Tuning {
     Tuning {
         ring_file_bytes: 256 << 10,
@@ -169,7 +169,7 @@ fn coordinator_config(id: u8) -> CoordinatorConfig {
         .zip(1..)
         .map(|(member, id)| format!("{id}@{}", member.address(QUORUM)))
         .collect();
-    let quorum = Quorum::parse(&named.join(",")).expect("names a quorum");
+    let quorum = Quorum::parse(&named.join(",")).expect("a valid quorum");
     let listen = Member::Coordinator(id).address(QUORUM);
     CoordinatorConfig {
         snapshot_entries: 40,
@@ -180,13 +180,13 @@ fn coordinator_config(id: u8) -> CoordinatorConfig {
     }
 }
 
-/// The only coordinator of its cluster.
+/// The configuration of a single-node quorum.
 pub(crate) fn only_coordinator() -> CoordinatorConfig {
     let listen = Member::Coordinator(1).address(QUORUM);
     CoordinatorConfig::new(1, "/data", listen, Quorum::alone(1, listen.to_string()))
 }
 
-/// The only broker of that cluster, with the sizes that real ones have.
+/// The configuration of that quorum's only broker, with production sizes.
 pub(crate) fn only_broker(id: u8) -> BrokerConfig {
     let coordinators = vec![Member::Coordinator(1).address(QUORUM).to_string()];
     BrokerConfig {
@@ -202,7 +202,8 @@ pub(crate) fn only_broker(id: u8) -> BrokerConfig {
 fn broker_config(id: u8, shards: usize) -> BrokerConfig {
     let member = Member::Broker(id);
     let coordinators = coordinators().map(|it| it.address(QUORUM).to_string()).collect();
-    // A follower that is only half cut off is given up soon enough for a short story.
+    // Use a short lag time so that a partially isolated follower leaves the ISR within a short
+    // schedule.
     let settings =
         [("replica.lag.time.max.ms", "5000"), ("transaction.state.log.num.partitions", "2")];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));

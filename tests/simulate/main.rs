@@ -1,10 +1,12 @@
-//! Whole clusters in one thread and one seed: coordinators, brokers and clients, and all that goes wrong between them.
+//! Deterministic simulation of whole clusters (coordinators, brokers, clients and faults) on one
+//! thread from one seed.
 //!
-//! Every schedule is a story: clients write and read, faults strike, everything is healed, and a fresh consumer reads
-//! it all. Nothing acknowledged may be lost, doubled or reordered, nobody may read what is taken back, and once
-//! everything is healed every partition must take records again.
+//! In each schedule, clients produce and consume while faults are injected; then all faults are
+//! healed and a fresh consumer reads everything. No acknowledged record may be lost, duplicated or
+//! reordered, no consumer may read a record that is later truncated, and every partition must
+//! accept records again after healing.
 
-#![expect(clippy::panic, reason = "whatever is wrong ends the run, and names the seed")]
+#![expect(clippy::panic, reason = "any violation ends the run and reports the seed")]
 
 #[cfg(test)]
 mod absence;
@@ -48,50 +50,52 @@ use load::{Load, TOPIC, connect, create_topic};
 use machines::{Machines, everybody};
 use witness::Witness;
 
-/// Simulations allocate all the time.
+/// A fast allocator, since simulations are allocation-heavy.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Virtual time within which every partition takes records again once everything is healed.
+/// Virtual time within which every partition must accept records again after healing.
 const PROGRESS: Duration = Duration::from_secs(40);
-/// Virtual time that no story needs.
+/// Virtual time limit for a schedule.
 const STORY_MAX: Duration = Duration::from_secs(900);
-/// Schedules that once failed, run before all others.
+/// Regression seeds, which run before all others.
 const KNOWN: &str = include_str!("seeds.txt");
-/// From so many schedules on every fault must have struck.
+/// Runs with at least this many schedules must have injected every fault.
 const FAULTS_FROM: u64 = 300;
 
 #[derive(Debug, Parser)]
-#[command(name = "simulate", about = "Whole clusters in simulated time, each decided by its seed")]
+#[command(name = "simulate", about = "Simulates whole clusters with injected faults, deterministically per seed")]
 struct Options {
-    /// How many schedules there are.
+    /// Number of schedules to run.
     #[arg(long, default_value_t = 100)]
     schedules: u64,
-    /// The first one's seed; the others follow. Long runs add up when they begin where the last one ended.
+    /// The first seed; later schedules use consecutive seeds. Start where the last run ended to
+    /// cover new schedules.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// Only this schedule. CORELOG_LOG=info shows what happens in it.
+    /// Run only the schedule with this seed. Set CORELOG_LOG=info to see its events.
     #[arg(long)]
     seed: Option<u64>,
-    /// No schedules, but this script of requests to one broker, whose instructions callgrind can count.
+    /// Instead of schedules, send this fixed request script to one broker, for instruction counting
+    /// with callgrind.
     #[arg(long)]
     script: Option<script::Script>,
-    /// How many requests of the script are counted.
+    /// Number of the script's requests to count.
     #[arg(long, default_value_t = 100)]
     requests: u64,
-    /// How many rules say who may do what while it is played. Without any everybody may do everything.
+    /// Number of ACLs in effect during the script. With 0, authorization is disabled.
     #[arg(long, default_value_t = 0)]
     rules: usize,
-    /// How many are simulated at the same time [default: one for each CPU].
+    /// Number of schedules to run in parallel [default: one per CPU].
     #[arg(long)]
     threads: Option<usize>,
 }
 
-/// What schedules came to.
+/// The totals of a set of schedules.
 #[derive(Default)]
 struct Sum {
     schedules: u64,
-    /// Those that were committed.
+    /// Number of committed transactions.
     transactions: u64,
     acknowledged: u64,
     unknown: u64,
@@ -125,13 +129,13 @@ fn main() -> ExitCode {
         for _ in 0..threads {
             scope.spawn(|| {
                 loop {
-                    let old = known.lock().expect("nobody panics and goes on").pop();
+                    let old = known.lock().expect("a panic exits the process").pop();
                     let seed = old.unwrap_or_else(|| next.fetch_add(1, Ordering::Relaxed));
                     if old.is_none() && seed > last {
                         return;
                     }
                     let told = story(seed);
-                    let mut sum = sum.lock().expect("nobody panics and goes on");
+                    let mut sum = sum.lock().expect("a panic exits the process");
                     sum.add(told);
                     if sum.schedules.is_multiple_of(500) {
                         say(&format!("  {} schedules, {:.0?}", sum.schedules, began.elapsed()));
@@ -140,21 +144,21 @@ fn main() -> ExitCode {
             });
         }
     });
-    let sum = sum.into_inner().expect("nobody panics and goes on");
+    let sum = sum.into_inner().expect("a panic exits the process");
     report(&sum, began.elapsed())
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if standard output is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
 thread_local! {
-    /// What this thread simulates.
+    /// The simulation running on this thread.
     static HERE: RefCell<Option<Sim>> = const { RefCell::new(None) };
 }
 
-/// Puts the story's own time before each line.
+/// Prefixes each log line with the simulation's virtual time.
 struct VirtualTime;
 
 impl FormatTime for VirtualTime {
@@ -164,7 +168,7 @@ impl FormatTime for VirtualTime {
     }
 }
 
-/// A schedule that fails ends the run, and says how to run it again.
+/// Installs a panic hook that prints how to rerun the failed schedule and exits.
 fn name_failing_seeds() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -203,7 +207,7 @@ fn report(sum: &Sum, took: Duration) -> ExitCode {
         say(&format!("never happened: {missing:?}"));
         return ExitCode::FAILURE;
     }
-    // A short story may have none, but not all of them.
+    // A single short schedule may commit no transaction, but a long run must.
     if sum.schedules >= FAULTS_FROM && sum.transactions == 0 {
         say("no transaction was committed");
         return ExitCode::FAILURE;
@@ -211,7 +215,7 @@ fn report(sum: &Sum, took: Duration) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs one schedule; panics if anything is wrong.
+/// Runs one schedule and panics on any violation.
 fn story(seed: u64) -> Sum {
     let sim = Sim::new(seed);
     HERE.replace(Some(sim.clone()));
@@ -220,12 +224,12 @@ fn story(seed: u64) -> Sum {
         async move { world.timeout(STORY_MAX, story).await }
     });
     let told = told.unwrap_or_else(|stuck| panic!("{stuck}"));
-    let mut sum = told.unwrap_or_else(|_elapsed| panic!("the story does not end"));
+    let mut sum = told.unwrap_or_else(|_elapsed| panic!("the schedule timed out"));
     sum.virtual_time = Duration::from_nanos(sim.now().get());
     sum
 }
 
-/// One story in four has transactions, too.
+/// One schedule in four also runs transactions.
 const fn has_transactions(seed: u64) -> bool {
     seed.is_multiple_of(4)
 }
@@ -256,7 +260,7 @@ async fn tell(sim: Sim, world: World) -> Sum {
     }
 
     let load = Load::default();
-    // Busy and quiet stories find different things.
+    // High and low record rates expose different bugs.
     let pause_max = [300, 1_000, 3_000][seeded.below(3) as usize];
     for (machine, id) in (30..).zip(0..2 + seeded.below(2)) {
         let world = sim.world(runtime::sim::NodeId(machine));
@@ -278,7 +282,7 @@ async fn tell(sim: Sim, world: World) -> Sum {
     let went_on = world.timeout(PROGRESS, or(proof, attack.tend())).await;
     if went_on.is_err() {
         let topic = Admin::new(&connect(&world, false).await).describe_topic(TOPIC).await;
-        panic!("a partition takes nothing {PROGRESS:?} after enough was healed: {topic:#?}");
+        panic!("a partition accepts no records {PROGRESS:?} after healing: {topic:#?}");
     }
     let acknowledged = load.acknowledged();
     let history = load.finish(&world).await;
@@ -306,7 +310,8 @@ async fn tell(sim: Sim, world: World) -> Sum {
     }
 }
 
-/// The program is a release: only here do whole clusters meet the debug assertions.
+/// The binary is built in release mode, so only this test runs whole clusters with debug
+/// assertions.
 #[test]
 fn invariants_hold_in_some_schedules() {
     let acknowledged: u64 = (1..=8).map(|seed| story(seed).acknowledged).sum();

@@ -1,5 +1,5 @@
-//! A topic that is deleted and made again under its name while a broker does not hear of it: what the old one held must
-//! never be read from the new one.
+//! Deletes and recreates a topic while one broker is paused. Records of the old topic must never be
+//! read from the new one.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::machines::Member;
 
 const TOPIC: &str = "renewed";
 const RECORDS: u64 = 5;
-/// Virtual time in which it is done, with one broker of four standing still.
+/// Virtual time limit for the steps, with one of the four brokers paused.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -33,13 +33,14 @@ pub(crate) async fn renew_topic(attack: &mut Attack, broker: Member) {
         sim.set_paused(broker.machine(), false);
     };
     let done = world.timeout(DONE_WITHIN, renewed).await;
-    done.unwrap_or_else(|_late| panic!("no topic is made anew in {DONE_WITHIN:?}"));
-    // Until it has heard of all this, the broker may lead the old topic in its own eyes, and show what that one held.
+    done.unwrap_or_else(|_late| panic!("the topic was not recreated within {DONE_WITHIN:?}"));
+    // Until it has caught up, the paused broker may still act as the old topic's leader and serve
+    // its records.
     attack.make_whole().await;
     let values = world.timeout(DONE_WITHIN, read(&world)).await;
     let values =
-        values.unwrap_or_else(|_late| panic!("a new topic is not read in {DONE_WITHIN:?}"));
-    assert_eq!(values, vec![old.wrapping_add(1); RECORDS as usize], "what the deleted topic held");
+        values.unwrap_or_else(|_late| panic!("the new topic was not read within {DONE_WITHIN:?}"));
+    assert_eq!(values, vec![old.wrapping_add(1); RECORDS as usize], "read records of the deleted topic");
 }
 
 async fn create(world: &World) {
@@ -48,7 +49,7 @@ async fn create(world: &World) {
     let admin = Admin::new(&connect(world, false).await);
     while !matches!(
         admin.create_topic(&topic).await,
-        // The second means that an attempt went through whose answer did not.
+        // `TopicAlreadyExists` means that an earlier attempt succeeded but its response was lost.
         Ok(()) | Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. })
     ) {
         world.sleep(PAUSE).await;
@@ -68,16 +69,16 @@ async fn delete(world: &World) {
 async fn write(world: &World, value: u64) {
     let config = ProducerConfig { auto_create_topics: false, ..ProducerConfig::default() };
     let cluster = connect(world, false).await;
-    let producer = Producer::new(&cluster, config).expect("settings that agree");
+    let producer = Producer::new(&cluster, config).expect("the configuration is valid");
     for _ in 0..RECORDS {
         let bytes = value.to_be_bytes();
         let sent = producer.send(Record::to(TOPIC).partition(0).value(&bytes)).await;
-        let receipt = sent.unwrap_or_else(|error| panic!("a new topic takes nothing: {error}"));
-        receipt.await.unwrap_or_else(|error| panic!("a new topic takes nothing: {error}"));
+        let receipt = sent.unwrap_or_else(|error| panic!("cannot produce to the new topic: {error}"));
+        receipt.await.unwrap_or_else(|error| panic!("cannot produce to the new topic: {error}"));
     }
 }
 
-/// The values of the first records.
+/// Reads the values of the first `RECORDS` records.
 async fn read(world: &World) -> Vec<u64> {
     let consumer = Consumer::new(&connect(world, false).await, ConsumerConfig::default());
     while consumer.assign_topic(TOPIC, Seek::Offset(0)).await.is_err() {

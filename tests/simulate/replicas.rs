@@ -1,4 +1,4 @@
-//! Replicas compared: in the end every copy of a partition has the same bytes.
+//! Checks that all replicas of each partition end up byte-identical.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use crate::attack::Attack;
 use crate::load::connect;
 use crate::machines::{brokers, tiny};
 
-/// Followers that are in sync may still lack the last records; not for so long when nobody writes.
+/// Time for in-sync followers to fetch the last records after producing has stopped.
 const SETTLED: Duration = Duration::from_secs(1);
 
-/// Who is to have a copy of what.
+/// The replica assignment of each partition.
 async fn assigned(world: &World) -> BTreeMap<TopicPartition, Vec<i32>> {
     let admin = Admin::new(&connect(world, false).await);
-    let topics = admin.list_topics().await.expect("a healthy cluster says what it has");
+    let topics = admin.list_topics().await.expect("a healthy cluster lists its topics");
     let mut assigned = BTreeMap::new();
-    // Each copy of a topic that is compacted has other records left, and those of the cluster's own are.
+    // Skip internal topics: they are compacted, so their replicas retain different records.
     for name in topics.iter().filter(|it| !it.is_internal).map(|it| &it.name) {
-        let topic = admin.describe_topic(name).await.expect("a healthy cluster says what it has");
+        let topic = admin.describe_topic(name).await.expect("a healthy cluster describes its topics");
         for partition in &topic.partitions {
-            let index = PartitionIndex::new(partition.index).expect("the broker numbers them");
+            let index = PartitionIndex::new(partition.index).expect("a valid partition index");
             let id = TopicPartition { topic: topic.id(), index };
             assigned.insert(id, partition.replicas.clone());
         }
@@ -33,7 +33,7 @@ async fn assigned(world: &World) -> BTreeMap<TopicPartition, Vec<i32>> {
     assigned
 }
 
-/// Ends every broker and reads what they have on their disks.
+/// Kills all brokers and compares the replicas on their disks.
 pub(crate) async fn compare(attack: &Attack, world: &World) {
     let machines = &attack.machines;
     world.sleep(SETTLED).await;
@@ -43,21 +43,21 @@ pub(crate) async fn compare(attack: &Attack, world: &World) {
     for (broker, id) in brokers().zip(1..) {
         let machine = machines.sim.world(broker.machine());
         let manifest = Manifest::read(&machine, "/data".as_ref()).await;
-        let shards = manifest.expect("a disk in order").shards;
+        let shards = manifest.expect("an intact disk").shards;
         for context in machines.sim.shards(broker.machine(), shards as usize) {
             let config = StoreConfig {
                 journal_bytes: 2 << 20,
                 tuning: tiny(),
                 ..StoreConfig::new("/data", context.shard)
             };
-            let (store, _) = Store::open(context.world, config).await.expect("a disk in order");
+            let (store, _) = Store::open(context.world, config).await.expect("an intact disk");
             for log in store.logs() {
                 let partition = log.partition();
                 if assigned.get(&partition).is_some_and(|replicas| replicas.contains(&id)) {
                     copies.entry(partition).or_default().push(read(id, &log).await);
                 }
             }
-            store.close().await.expect("a disk in order");
+            store.close().await.expect("an intact disk");
         }
     }
     for (partition, wanted) in &assigned {

@@ -1,4 +1,5 @@
-//! The same requests to one broker every time, so that its instructions can be counted (`ci/instructions`).
+//! Sends a fixed sequence of requests to one broker, so that `ci/instructions` can count its
+//! instructions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,15 +19,15 @@ use crate::machines::{Member, only_broker, only_coordinator};
 const BROKER: u8 = 1;
 const CLIENT: NodeId = NodeId(30);
 const TOPIC: &str = "script";
-/// Records that there are to be fetched.
+/// Number of records written for the fetch script.
 const FETCHED_MAX: u64 = 400;
 const LARGE_BYTES: usize = 64 << 10;
 const MEDIUM_BYTES: usize = 16 << 10;
 
-/// What is asked for, one request after the other.
+/// The kind of request to send repeatedly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Script {
-    /// Produces a record of 100 bytes, acknowledged by all.
+    /// Produces a record of 100 bytes with acks=all.
     Produce,
     /// Produces a record of 16 KiB.
     ProduceMedium,
@@ -36,12 +37,12 @@ pub(crate) enum Script {
     Fetch,
 }
 
-/// Plays it, with so many requests while instructions are counted, and under so many rules.
+/// Runs the script with `requests` measured requests and `rules` ACLs.
 pub(crate) fn play(script: Script, requests: u64, rules: usize) {
     let sim = Sim::new(1);
     let machine = Member::Broker(BROKER).machine();
     let (served, mut config) = (sim.shards(machine, 1), only_broker(BROKER));
-    // What no rule is about, everybody may use: the rules here are all about topics.
+    // Allow access to resources without ACLs, since all ACLs here are for topics.
     let authorization = Authorization {
         super_users: BTreeSet::new(),
         allow_everyone_if_no_acl_found: true,
@@ -49,7 +50,7 @@ pub(crate) fn play(script: Script, requests: u64, rules: usize) {
     };
     config.authorization = (rules > 0).then_some(authorization);
     let address = config.kafka.to_string();
-    // On a machine of its own: what it does is not counted.
+    // The coordinator runs on its own machine, so its instructions are not counted.
     let coordinators = sim.world(Member::Coordinator(1).machine());
     coordinators.clone().spawn(TaskClass::Serve, async move {
         let served = coordinator::serve(coordinators, only_coordinator(), |_| {}).await;
@@ -72,9 +73,9 @@ async fn ask(
 ) {
     let cluster = connect_to(&world, ClusterConfig::kafka(&address)).await;
     let topic = NewTopic::named(TOPIC).partitions(1);
-    Admin::new(&cluster).create_topic(&topic).await.expect("a broker that is alone makes topics");
+    Admin::new(&cluster).create_topic(&topic).await.expect("a single broker can create topics");
     if rules > 0 {
-        Admin::new(&cluster).create_acls(&many(rules)).await.expect("nobody forbids it yet");
+        Admin::new(&cluster).create_acls(&many(rules)).await.expect("no ACL denies this yet");
     }
     match script {
         Script::ProduceMedium => produce(&sim, &cluster, requests, MEDIUM_BYTES).await,
@@ -87,8 +88,8 @@ async fn ask(
     }
 }
 
-/// So many rules, as a cluster with many teams has them: half of them are about the script's own topic, of which a tenth by the
-/// beginning of its name; the last one lets the client in.
+/// Generates `count` ACLs like those of a multi-team cluster. Half match the script's topic, a
+/// tenth of those by prefix. The last one allows the client.
 fn many(count: usize) -> Vec<Acl> {
     let rule = |number: usize| {
         let (pattern, name) = match number % 20 {
@@ -112,11 +113,11 @@ fn rule_for(principal: String, pattern: Pattern, name: String) -> Acl {
 
 async fn produce(sim: &Sim, cluster: &Cluster, requests: u64, bytes: usize) {
     let config = ProducerConfig { linger: Duration::ZERO, ..ProducerConfig::default() };
-    let producer = Producer::new(cluster, config).expect("settings that agree");
+    let producer = Producer::new(cluster, config).expect("the configuration is valid");
     let value = vec![b'.'; bytes];
     let one = async || {
         let sent = producer.send(Record::to(TOPIC).partition(0).value(&value)).await;
-        sent.expect("there is room").await.expect("a healthy broker acknowledges");
+        sent.expect("the buffer has capacity").await.expect("a healthy broker acknowledges");
     };
     one().await;
     sim.measure(Some(Member::Broker(BROKER).machine()));
@@ -127,14 +128,14 @@ async fn produce(sim: &Sim, cluster: &Cluster, requests: u64, bytes: usize) {
 }
 
 async fn fetch(sim: &Sim, cluster: &Cluster, requests: u64) {
-    // An answer has one batch, and nothing is fetched ahead.
+    // Limit each response to one batch, so that nothing is prefetched.
     let config = ConsumerConfig { partition_bytes_max: 1, ..ConsumerConfig::default() };
     let consumer = Consumer::new(cluster, config);
-    consumer.assign_topic(TOPIC, Seek::Offset(0)).await.expect("it was just made");
+    consumer.assign_topic(TOPIC, Seek::Offset(0)).await.expect("the topic exists");
     sim.measure(Some(Member::Broker(BROKER).machine()));
     for offset in 0..requests {
         let fetched = consumer.poll(Duration::from_secs(1)).await.expect("a healthy broker");
-        let fetched = fetched.expect("there is more");
+        let fetched = fetched.expect("more records are available");
         assert_eq!(fetched.records().map(|it| it.offset).collect::<Vec<_>>(), [offset as i64]);
     }
     sim.measure(None);

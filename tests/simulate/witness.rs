@@ -1,4 +1,4 @@
-//! Somebody who asks again and again who leads and who is in sync, and remembers every answer.
+//! An observer that polls each partition's leader and ISR and records every response.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,15 +11,16 @@ use tests::placement::{self, Told};
 use crate::load::{TOPIC, connect};
 
 const ASK_EVERY: Duration = Duration::from_millis(400);
-/// A broker that is cut off may not answer.
+/// Request timeout, since an isolated broker may not respond.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A client remembers what is newest, so a new one is made after so many questions.
+/// Number of requests per client. A client retains the newest metadata, so it is replaced
+/// regularly.
 const QUESTIONS: usize = 4;
 
 pub(crate) struct Witness(Rc<RefCell<Vec<Told>>>);
 
 impl Witness {
-    /// Asks until the story ends.
+    /// Spawns a task that polls until the schedule ends.
     pub(crate) fn new(world: &World) -> Self {
         let told = Rc::new(RefCell::new(Vec::new()));
         let (all, there) = (Rc::clone(&told), world.clone());
@@ -38,10 +39,10 @@ impl Witness {
         Self(told)
     }
 
-    /// Ends the story if anything was said that can never be.
+    /// Panics if the observed leaders and ISRs violate an invariant.
     pub(crate) fn judge(&self) {
         let offences = placement::judge(&self.0.borrow());
-        assert!(offences.is_empty(), "who leads: {offences:#?}");
+        assert!(offences.is_empty(), "leadership violations: {offences:#?}");
     }
 }
 

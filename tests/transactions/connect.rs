@@ -1,7 +1,9 @@
-//! Kafka Connect's exactly-once source: lines of a file that grows reach a topic once, while its worker and brokers are killed.
+//! Tests Kafka Connect's exactly-once source support: each line of a growing file must reach a
+//! topic once while the worker and brokers are killed.
 //!
-//! The worker is Kafka's own program in distributed mode, the connector is Kafka's `FileStreamSource`: each batch of lines and
-//! how far the file was read go into one transaction, and a worker that comes back shuts out the one before.
+//! The worker is Kafka's own, in distributed mode, with the `FileStreamSource` connector. Each
+//! batch of lines is committed in one transaction with its file position, and a restarted worker
+//! fences its predecessor.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -18,31 +20,31 @@ use crate::numbers::{Numbers, Process};
 use crate::{LOOK_AGAIN, PATIENCE};
 
 pub(crate) const NAME: &str = "kafka-connect";
-/// Where the lines go.
+/// The destination topic.
 const TOPIC: &str = "lines";
-/// Lines that are written at once.
+/// Number of lines appended at a time.
 const LINES: usize = 20;
-/// A worker that begins answers when it has joined its group.
+/// Read timeout; a starting worker responds only after it has joined its group.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
-/// Where `ci/tools` keeps connectors, each in a directory of its own.
+/// The directory in which `ci/tools` installs connectors, one subdirectory each.
 fn plugins() -> PathBuf {
     place::tools().join("java/plugins")
 }
 
-/// What it lacks here.
+/// Returns the reason if this test cannot run on this machine.
 pub(crate) fn missing() -> Option<&'static str> {
     (!plugins().join("connect").is_dir()).then_some("no connector; see ci/tools")
 }
 
-/// A file that grows by lines with the numbers from 0 on.
+/// A file to which lines with consecutive numbers, starting at 0, are appended.
 struct Lines {
     file: File,
     count: usize,
 }
 
 impl Lines {
-    /// Adds some, if there is somebody who reads them.
+    /// Appends more lines. Fails if the worker has exited.
     fn grow(&mut self, worker: &mut Process) -> io::Result<()> {
         worker.must_run()?;
         let lines: String = (self.count..self.count + LINES).map(|it| format!("{it}\n")).collect();
@@ -51,7 +53,7 @@ impl Lines {
     }
 }
 
-/// Kills the worker and a broker as often as said; how many lines there were.
+/// Runs the test, killing the worker and a broker `kills` times each. Returns the number of lines.
 pub(crate) fn run(kills: usize) -> io::Result<usize> {
     let mut numbers = Numbers::start(TOPIC)?;
     let port = place::free_port(&mut numbers.seeded)?;
@@ -89,7 +91,7 @@ fn command(settings: &Path) -> Command {
     command
 }
 
-/// The settings of a worker that answers on this port.
+/// Returns the properties of a worker whose REST API listens on `port`.
 fn worker(bootstrap: &str, port: u16) -> String {
     let mut settings = format!(
         "bootstrap.servers={bootstrap}\n\
@@ -114,10 +116,11 @@ fn worker(bootstrap: &str, port: u16) -> String {
     settings
 }
 
-/// Has the worker read the file, as soon as it listens.
+/// Creates the connector as soon as the worker accepts requests.
 ///
-/// A worker that begins reads its topic of offsets to the very end before it shuts anybody out. If the one before has left a
-/// transaction open there it waits until that has timed out, with Apache Kafka as well.
+/// A starting worker reads its offsets topic to the end before it fences its predecessor. If the
+/// predecessor left a transaction open there, the worker waits for that transaction to time out,
+/// with Apache Kafka too.
 fn configure(port: u16, file: &Path, worker: &mut Process) -> io::Result<()> {
     let config = serde_json::json!({
         "connector.class": "FileStreamSource",
@@ -137,13 +140,13 @@ fn configure(port: u16, file: &Path, worker: &mut Process) -> io::Result<()> {
         };
         worker.must_run()?;
         if Instant::now() > deadline {
-            return Err(io::Error::other(format!("the worker takes no connector: {said}")));
+            return Err(io::Error::other(format!("the worker did not accept the connector: {said}")));
         }
         thread::sleep(LOOK_AGAIN);
     }
 }
 
-/// What the worker answers, from the status line on.
+/// Sends an HTTP PUT to the worker and returns the whole response, including the status line.
 fn put(port: u16, path: &str, body: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(ANSWER_WITHIN))?;

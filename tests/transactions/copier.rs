@@ -1,4 +1,4 @@
-//! A client that copies a topic, started again whenever it ends before it is done.
+//! A client process that copies a topic, and is restarted whenever it exits before finishing.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader};
@@ -11,12 +11,12 @@ use tests::programs::Program;
 
 use crate::PATIENCE;
 
-/// Errors after which a client is started once more; a client that gets one each time will not be done.
+/// Maximum number of starts; a client that fails every time would never finish.
 const STARTS_MAX: usize = 20;
 
 pub(crate) struct Copier {
     pub(crate) client: Program,
-    /// Where it reads, and where it writes.
+    /// The source topic and the destination topic.
     pub(crate) topics: [String; 2],
     pub(crate) copied: usize,
     pub(crate) commits: usize,
@@ -30,7 +30,7 @@ pub(crate) struct Copier {
 
 impl Drop for Copier {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ended = self.running.kill().and_then(|()| self.running.wait());
     }
 }
@@ -48,7 +48,8 @@ impl Copier {
         Ok(Self { client, topics, copied, commits, aborts, starts, is_done, log, running, lines })
     }
 
-    /// Hears what it has to say, and starts it again if it has fallen. Whether it is done.
+    /// Processes the client's output and restarts it if it has failed. Returns whether it has
+    /// finished.
     pub(crate) fn look(&mut self, bootstrap: &str) -> io::Result<bool> {
         let ended = self.running.try_wait()?;
         while let Ok(line) = self.lines.try_recv() {
@@ -64,7 +65,7 @@ impl Copier {
         match ended {
             Some(status) if status.success() => self.is_done = true,
             Some(status) if self.starts >= STARTS_MAX => {
-                let text = format!("{} falls again and again: {status}", self.client.name);
+                let text = format!("{} keeps failing: {status}", self.client.name);
                 return Err(io::Error::other(text));
             }
             Some(_) => {
@@ -77,22 +78,23 @@ impl Copier {
         Ok(self.is_done)
     }
 
-    /// Kills it in the middle of whatever it does.
+    /// Kills the client unless it has finished.
     pub(crate) fn kill(&mut self) -> io::Result<()> {
         if self.is_done { Ok(()) } else { self.running.kill() }
     }
 
-    /// Has the client read what was committed of a topic: partitions and numbers.
+    /// Reads a topic's committed records with this client. Returns their partitions and numeric
+    /// values.
     pub(crate) fn read(&self, bootstrap: &str, topic: &str) -> io::Result<Vec<(i32, usize)>> {
         let read = read(&self.client, bootstrap, topic, &self.log)?;
         let numbers =
             read.into_iter().map(|(partition, value)| Some((partition, value.parse().ok()?)));
-        let wrong = || io::Error::other(format!("{topic} has something else than numbers"));
+        let wrong = || io::Error::other(format!("{topic} contains a non-numeric value"));
         numbers.collect::<Option<Vec<_>>>().ok_or_else(wrong)
     }
 }
 
-/// Has a client read what was committed of a topic: partitions and values.
+/// Reads a topic's committed records with `client`. Returns their partitions and values.
 pub(crate) fn read(
     client: &Program,
     bootstrap: &str,
@@ -100,7 +102,7 @@ pub(crate) fn read(
     log: &Path,
 ) -> io::Result<Vec<(i32, String)>> {
     let program = client.command(&["read", bootstrap, topic]);
-    // `timeout` ends a program that hangs, and tells so by its exit code.
+    // `timeout` kills a program that hangs, and reports that in its exit code.
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", &PATIENCE.as_secs().to_string()]).arg(program.get_program());
     command.args(program.get_args());
@@ -130,7 +132,7 @@ fn launch(
     run(client.command(&["copy", bootstrap, &id, &topics[0], &topics[1]]), log)
 }
 
-/// Starts a program whose lines can be awaited.
+/// Starts a program and returns a channel of its output lines.
 pub(crate) fn run(mut command: Command, log: &Path) -> io::Result<(Child, Receiver<String>)> {
     let errors = OpenOptions::new().append(true).open(log)?;
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors).spawn()?;

@@ -1,4 +1,4 @@
-//! The power of a single broker's disk is cut under transactions.
+//! Cuts power to a standalone broker's disk under a transactional load.
 
 use std::io;
 use std::path::Path;
@@ -13,12 +13,12 @@ use tests::seeded::Seeded;
 use crate::load::Load;
 use crate::say;
 
-/// The cut comes at a random moment within this time after everybody has committed something.
+/// Upper bound of the random delay between all clients committing and the power cut.
 const MOMENT_MS: u64 = 800;
 /// Size of the disk. The image is sparse.
 const DISK_MIB: u64 = 2_048;
 
-/// Cuts the power so many times, and judges what the clients tell.
+/// Cuts the power `cuts` times and checks the clients' history.
 pub(crate) fn run(cuts: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Report> {
     let image = dir.join("image");
     Device::format(&image, DISK_MIB)?;
@@ -29,7 +29,7 @@ pub(crate) fn run(cuts: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Repo
     let mut load = Load::start(&plan.bootstrap(), plan.kafka, 1, dir)?;
     for round in 1..=cuts {
         load.await_progress()?;
-        // The moment is what the test is about.
+        // Sleep on purpose, so that the power cut happens at a random time.
         thread::sleep(Duration::from_millis(seeded.below(MOMENT_MS)));
         let cut = device.cut(seeded)?;
         broker.kill()?;

@@ -1,7 +1,9 @@
-//! Apache Flink's sink writes exactly once, while its process and brokers are killed.
+//! Tests that Apache Flink's Kafka sink writes exactly once while its process and brokers are
+//! killed.
 //!
-//! Flink commits its transactions after its checkpoints. A process that goes on from a checkpoint commits those that belong to it,
-//! though another process began them, and aborts the others, which nobody else would do for a quarter of an hour.
+//! Flink commits transactions after each checkpoint. A process that resumes from a checkpoint
+//! commits that checkpoint's transactions, although another process started them, and aborts the
+//! rest, which would otherwise stay open for 15 minutes.
 
 use std::fs;
 use std::io;
@@ -13,18 +15,20 @@ use crate::numbers::{Numbers, Process};
 
 pub(crate) const NAME: &str = "flink";
 
-/// How the sink names its transactions, and finds those that were left: it tries names, or has brokers list them.
+/// The sink's transaction naming strategies. To find leftover transactions it either probes ids or
+/// has the brokers list them.
 const NAMINGS: [&str; 2] = ["INCREMENTING", "POOLING"];
-/// Numbers for each time that it is killed: ten seconds' work.
+/// Number of records per kill: about ten seconds of work.
 const NUMBERS: usize = 20_000;
 
-/// What it lacks here.
+/// Returns the reason if this test cannot run on this machine.
 pub(crate) fn missing() -> Option<&'static str> {
     let program = place::tools().join("flink/classes/Numbers.class");
     (!program.is_file()).then_some("no Flink; see ci/tools flink")
 }
 
-/// Kills Flink and a broker as often as said, with each way of naming; how many numbers it wrote.
+/// Runs the test with each naming strategy, killing Flink and a broker `kills` times each. Returns
+/// the number of records written.
 pub(crate) fn run(kills: usize) -> io::Result<usize> {
     let count = NUMBERS * (kills + 1);
     for naming in NAMINGS {

@@ -1,5 +1,5 @@
-//! Brokers of a cluster are killed under transactions: those that coordinate them, those that coordinate their groups, and
-//! those that lead what they write to.
+//! Kills brokers of a cluster under a transactional load: transaction coordinators, group
+//! coordinators and partition leaders.
 
 use std::io;
 use std::path::Path;
@@ -16,27 +16,27 @@ use crate::load::{Load, WITHIN};
 use crate::say;
 
 const BROKERS: u16 = 3;
-/// The kill comes at a random moment within this time after everybody has committed something.
+/// Upper bound of the random delay between all clients committing and the kill.
 const MOMENT_MS: u64 = 500;
-/// A broker that is not replaced first is started again within this time.
+/// Maximum downtime of a broker that is restarted without waiting for failover.
 const AWAY_MS: u64 = 1_000;
-/// The coordinator may have to be found by the others first.
+/// Backoff between FindCoordinator attempts, since a new coordinator may have to be elected first.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 const ASKED_MAX: u32 = 600;
 
-/// Whose coordinator is looked for, as Kafka's protocol numbers it.
+/// The key type in a FindCoordinator request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Key {
     Group = 0,
     Transaction = 1,
 }
 
-/// Who is killed.
+/// The broker to kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
-    /// The coordinator of a client's transactions.
+    /// A client's transaction coordinator.
     Transactions,
-    /// The coordinator of a client's group.
+    /// A client's group coordinator.
     Group,
     /// The leader of a partition.
     Leader,
@@ -44,7 +44,7 @@ enum Victim {
     Everybody,
 }
 
-/// In this order, so that short runs have the first ones.
+/// The victims in order; short runs cover only the first ones.
 const VICTIMS: [Victim; 8] = [
     Victim::Transactions,
     Victim::Group,
@@ -56,7 +56,7 @@ const VICTIMS: [Victim; 8] = [
     Victim::Everybody,
 ];
 
-/// Kills brokers so many times, and judges what the clients tell.
+/// Kills brokers `kills` times and checks the clients' history.
 pub(crate) fn run(kills: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Report> {
     let defaults = vec![("min.insync.replicas", 2)];
     let arguments = ["--shards", "2", "--memory", "64MiB"].map(str::to_owned).to_vec();
@@ -69,13 +69,13 @@ pub(crate) fn run(kills: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Rep
         load.await_progress()?;
         cluster.await_layout(WITHIN, Partition::is_whole)?;
         let victims = choose(&cluster, &load, victim, seeded)?;
-        // The moment is what the test is about.
+        // Sleep on purpose, so that the kill happens at a random time.
         thread::sleep(Duration::from_millis(seeded.below(MOMENT_MS)));
         for at in &victims {
             cluster.brokers[*at].signal("KILL")?;
         }
         victims.iter().try_for_each(|at| cluster.brokers[*at].kill())?;
-        // Others take over, or it comes back before they can.
+        // Either wait for failover, or restart the broker before failover can happen.
         let is_replaced = victim != Victim::Everybody && seeded.chance(50);
         if is_replaced {
             load.await_progress()?;
@@ -84,7 +84,7 @@ pub(crate) fn run(kills: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Rep
         }
         victims.iter().try_for_each(|at| cluster.brokers[*at].launch())?;
         cluster.await_all()?;
-        let how = if is_replaced { "others went on" } else { "started again at once" };
+        let how = if is_replaced { "failed over" } else { "started again at once" };
         say(&format!("  {round}: {victim:?}, {how}, {} committed", load.committed()));
     }
     load.await_progress()?;
@@ -93,7 +93,7 @@ pub(crate) fn run(kills: u64, dir: &Path, seeded: &mut Seeded) -> io::Result<Rep
     Ok(report)
 }
 
-/// The places of those who are to be killed.
+/// Returns the indices of the brokers to kill.
 fn choose(
     cluster: &Cluster,
     load: &Load,
@@ -118,7 +118,7 @@ fn choose(
     at.map(|at| vec![at]).ok_or_else(|| io::Error::other(format!("there is no broker {id}")))
 }
 
-/// The number of the broker that coordinates a group, or the transactions of an id.
+/// Returns the broker id of the group coordinator or transaction coordinator for `name`.
 fn coordinator(cluster: &Cluster, key: Key, name: &str) -> io::Result<i64> {
     let mut wire = Wire::connect(cluster.brokers[0].plan.kafka)?;
     for _ in 0..ASKED_MAX {
@@ -130,5 +130,5 @@ fn coordinator(cluster: &Cluster, key: Key, name: &str) -> io::Result<i64> {
         }
         thread::sleep(ASK_AGAIN);
     }
-    Err(io::Error::other(format!("nobody coordinates {name}")))
+    Err(io::Error::other(format!("no coordinator found for {name}")))
 }

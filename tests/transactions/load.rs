@@ -1,4 +1,5 @@
-//! Clients that write, copy and read in transactions while brokers fail under them, and the history that they tell.
+//! Runs clients that produce, copy and consume in transactions while brokers fail, and collects
+//! their history.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,27 +16,29 @@ use tests::programs::Program;
 
 use crate::{PARTITIONS, create};
 
-/// How long anything may take that must happen. It takes seconds; machines on which tests run are slow and busy.
+/// Timeout for any expected event. Events normally take seconds, but test machines are slow and
+/// busy.
 pub(crate) const WITHIN: Duration = Duration::from_secs(90);
-/// What writers write, and what copiers make of it.
+/// The topic that producers write to; copiers copy it to `COPIES`.
 const SOURCE: &str = "source";
 const COPIES: &str = "copies";
-/// Members of each group that copies. They leave and come back now and then.
+/// Number of members in each copying group. They leave and rejoin from time to time.
 const COPIERS: usize = 2;
-/// More transactions that each client must commit after a fault: the first one may have been under way.
+/// Transactions that each client must commit after a fault. Two, because the first may have started
+/// before the fault.
 const PROGRESS: usize = 2;
 
-/// One speaks KIP-890, the other does not.
+/// One client that supports KIP-890 and one that does not.
 fn clients() -> [Program; 2] {
     [Program::go("franz-go", "transact"), Program::python("confluent-kafka", "transact.py")]
 }
 
-/// Why the load cannot run here, if it cannot.
+/// Returns the reason if the load cannot run on this machine.
 pub(crate) fn missing() -> Option<&'static str> {
     clients().iter().find_map(|client| client.missing)
 }
 
-/// A program that tells a history until its input is closed.
+/// A client process that prints its history until its stdin is closed.
 struct Teller {
     name: String,
     child: Child,
@@ -43,35 +46,35 @@ struct Teller {
     has_ended: bool,
 }
 
-/// One line of the program with this number, or that there will be none any more.
+/// A process's index and one line of its output, or `None` at the end of its output.
 type Line = (usize, Option<String>);
 
-/// Running clients, and what they have told; dropped, they are killed.
+/// The running clients and their history so far. Dropping this kills the clients.
 pub(crate) struct Load {
     bootstrap: String,
     dir: PathBuf,
     tellers: Vec<Teller>,
     lines: (Sender<Line>, Receiver<Line>),
-    /// What was told, for whoever wants to know more than the verdict.
+    /// A copy of the history on disk, for investigating failures.
     file: BufWriter<File>,
     history: Vec<Entry>,
     /// Committed transactions by transactional id.
     committed: BTreeMap<String, usize>,
-    /// Those that copy.
+    /// The ids of the copying groups.
     pub(crate) groups: Vec<String>,
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
         for teller in &mut self.tellers {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ended = teller.child.kill().and_then(|()| teller.child.wait());
         }
     }
 }
 
 impl Load {
-    /// Makes the topics through the broker at `port`, and starts everybody.
+    /// Creates the topics through the broker at `port` and starts all clients.
     pub(crate) fn start(bootstrap: &str, port: u16, replicas: i16, dir: &Path) -> io::Result<Self> {
         create(port, SOURCE, replicas)?;
         create(port, COPIES, replicas)?;
@@ -89,7 +92,7 @@ impl Load {
         for (at, client) in clients().into_iter().enumerate() {
             let [writer, group] =
                 ["writer", "copiers"].map(|role| format!("{}-{role}", client.name));
-            // The first value of each: nobody gets as far as the next one.
+            // Each client's first value, spaced so far apart that the ranges never overlap.
             let number = |member: usize| ((at * (COPIERS + 1) + member) << 40).to_string();
             let write = ["write", bootstrap, &writer, &number(0), SOURCE, &partitions];
             load.launch(&client, &writer, &write)?;
@@ -107,7 +110,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Starts a program whose lines are heard.
+    /// Starts a program and forwards its output lines to the channel.
     fn launch(&mut self, program: &Program, name: &str, arguments: &[&str]) -> io::Result<()> {
         let errors = File::create(self.dir.join(format!("{name}.log")))?;
         let mut command = program.command(arguments);
@@ -133,7 +136,7 @@ impl Load {
         let Some(line) = line else {
             teller.has_ended = true;
             let status = teller.child.wait()?;
-            // Who was not asked to end must not.
+            // A client may exit only after its stdin was closed.
             if status.success() && teller.input.is_none() {
                 return Ok(());
             }
@@ -141,7 +144,7 @@ impl Load {
         };
         writeln!(self.file, "{line}")?;
         let entry = serde_json::from_str(&line)
-            .map_err(|error| io::Error::other(format!("{} says {line}: {error}", teller.name)))?;
+            .map_err(|error| io::Error::other(format!("{} printed invalid line {line}: {error}", teller.name)))?;
         if let Entry::Transaction(transaction) = &entry
             && transaction.outcome == Outcome::Committed
         {
@@ -151,7 +154,8 @@ impl Load {
         Ok(())
     }
 
-    /// Hears what is said until nothing is `awaited` any more; what still is becomes the error when that takes too long.
+    /// Processes output until `awaited` returns an empty list. On timeout, the error lists what is
+    /// still awaited.
     fn hear_until(&mut self, awaited: impl Fn(&Self) -> Vec<String>) -> io::Result<()> {
         let deadline = Instant::now() + WITHIN;
         loop {
@@ -167,17 +171,18 @@ impl Load {
         }
     }
 
-    /// How many transactions were committed until now.
+    /// Returns the number of transactions committed so far.
     pub(crate) fn committed(&self) -> usize {
         self.committed.values().sum()
     }
 
-    /// The transactional ids of all who write.
+    /// Returns the transactional ids of all producers and copiers.
     pub(crate) fn writers(&self) -> Vec<String> {
         self.committed.keys().cloned().collect()
     }
 
-    /// Waits until everybody who writes has committed a transaction that began after this call.
+    /// Waits until every producer and copier has committed a transaction that started after this
+    /// call.
     pub(crate) fn await_progress(&mut self) -> io::Result<()> {
         while let Ok(line) = self.lines.1.try_recv() {
             self.hear(line)?;
@@ -190,9 +195,9 @@ impl Load {
         })
     }
 
-    /// Has everybody end, reads everything once more, and judges.
+    /// Stops all clients, drains the topics, and checks the history.
     pub(crate) fn finish(mut self, committed_min: usize) -> io::Result<Report> {
-        // Readers see all of it.
+        // Stop the writers first, so that the reader sees all their records.
         let (reader, writers) = (self.tellers.len() - 1, 0..self.tellers.len() - 1);
         self.end(writers)?;
         self.end(reader..reader + 1)?;
@@ -204,7 +209,7 @@ impl Load {
         Ok(check(&self.history, Rules { committed_min }))
     }
 
-    /// Asks some programs to end, and waits until they have.
+    /// Closes the stdin of these programs and waits for them to exit.
     fn end(&mut self, numbers: std::ops::Range<usize>) -> io::Result<()> {
         self.tellers[numbers.clone()].iter_mut().for_each(|teller| teller.input = None);
         self.hear_until(|load| {

@@ -1,12 +1,13 @@
-//! Topics are copied in transactions by real clients, exactly once, while brokers and clients are killed.
+//! Real clients copy topics in transactions, exactly once, while brokers and clients are killed.
 //!
-//! Each client reads its topic as a member of a group, and writes what it has read, and how far it has read, in one
-//! transaction. Every other one it aborts. In the middle a broker and every client are killed. In the end each client reads
-//! every copy: what was committed is there once and in order, and nothing else is. Beside them Kafka Streams counts words.
-//! Before them Kafka Connect brings the lines of a file, and Apache Flink writes numbers, with clusters of their own.
+//! Each client consumes its topic as a group member, and commits the copied records and its offsets
+//! in one transaction. It aborts every other transaction. Partway through, a broker and all clients
+//! are killed. Finally each client reads every copy, which must contain exactly the committed
+//! records, once and in order. Kafka Streams counts words at the same time. Before that, Kafka
+//! Connect ingests a file and Apache Flink writes numbers, each against its own cluster.
 //!
-//! With `--cluster-kills` and `--cuts` it is the brokers that suffer, for as long as one likes, and a checker judges all that
-//! the clients saw.
+//! With `--cluster-kills` or `--cuts`, broker faults are injected for any number of rounds instead,
+//! and a checker verifies the clients' history.
 
 mod connect;
 mod copier;
@@ -40,40 +41,40 @@ use copier::Copier;
 use word_count::WordCount;
 
 const PARTITIONS: i32 = 3;
-/// Words for each number that is copied: Kafka Streams is quick.
+/// Words produced per copied record; Kafka Streams is fast and needs more input.
 const WORDS_EACH: usize = 25;
-/// How long the clients may take from one kill to the next, and what they may read for.
+/// Timeout for the clients' progress between two kills, and for reading a topic.
 const PATIENCE: Duration = Duration::from_secs(100);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Parser)]
 #[command(
     name = "transactions",
-    about = "real clients copy topics exactly once, whoever is killed"
+    about = "Tests exactly-once copying by real clients while brokers and clients are killed"
 )]
 struct Options {
-    /// Only these clients.
+    /// Run only these clients.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Only applications of Kafka Streams with these group protocols.
+    /// Run Kafka Streams only with these group protocols.
     #[arg(long, value_delimiter = ',', default_values = word_count::PROTOCOLS)]
     protocols: Vec<String>,
     /// Records in each partition.
     #[arg(long, default_value_t = 200)]
     records: usize,
-    /// How often a broker is killed; every client is killed as often.
+    /// Number of times to kill a broker and all clients.
     #[arg(long, default_value_t = 1)]
     kills: usize,
-    /// Apache Flink, too: `ci/tools flink` installs it.
+    /// Also test Apache Flink (install it with `ci/tools flink`).
     #[arg(long)]
     flink: bool,
-    /// Instead of copying, kill so many members of a cluster under random transactions.
+    /// Instead of copying, kill cluster brokers this many times under random transactions.
     #[arg(long, default_value_t = 0)]
     cluster_kills: u64,
-    /// Instead of copying, cut the power of a broker's disk so many times under random transactions.
+    /// Instead of copying, cut power to a broker's disk this many times under random transactions.
     #[arg(long, default_value_t = 0)]
     cuts: u64,
-    /// Decides who is killed and when; random when absent, and printed.
+    /// Seed for the victims and the fault times. Random if omitted; always printed.
     #[arg(long)]
     seed: Option<u64>,
     /// Keep the data and the histories.
@@ -96,16 +97,16 @@ fn main() -> ExitCode {
 }
 
 fn say(line: &str) {
-    // A closed standard output is no reason to stop testing.
+    // Keep testing even if stdout is closed.
     let _written = writeln!(io::stdout(), "{line}");
 }
 
-/// Kafka Streams.
+/// The name of the Kafka Streams test in `--only` and in the output.
 const STREAMS: &str = "kafka-streams";
-/// What its applications are called, each with one of its protocols.
+/// The names of the Kafka Streams applications, one per group protocol.
 const APPLICATIONS: [&str; 2] = ["streams/classic", "streams/own"];
 
-/// Those that speak KIP-890, and those that do not.
+/// Returns the selected clients; the full list has clients with and without KIP-890.
 fn clients(only: &[String]) -> Vec<Program> {
     let mut clients = vec![
         Program::java("java", "Transfer", &[]),
@@ -117,7 +118,7 @@ fn clients(only: &[String]) -> Vec<Program> {
     clients
 }
 
-/// Other people's connectors, each with a cluster of its own; how many failed.
+/// Tests the third-party connectors, each with its own cluster. Returns the number of failures.
 fn connectors(options: &Options) -> io::Result<usize> {
     type Check = fn(usize) -> io::Result<usize>;
     let connect = (connect::NAME, connect::missing(), connect::run as Check);
@@ -208,10 +209,10 @@ fn run(options: &Options) -> io::Result<usize> {
     Ok(failed)
 }
 
-/// What brokers go through, by its name and how often.
+/// Injects one kind of broker fault for the given number of rounds.
 type Campaign = fn(u64, &Path, &mut Seeded) -> io::Result<Report>;
 
-/// Has brokers fail under random transactions; how many of the histories are wrong.
+/// Injects broker faults under random transactions. Returns the number of failed runs.
 fn suffer(options: &Options) -> io::Result<usize> {
     let campaigns: [(&str, u64, Campaign, Option<String>); 2] = [
         ("kills", options.cluster_kills, kills::run, None),
@@ -250,7 +251,7 @@ fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|ci| ci == "true")
 }
 
-/// Has applications of Kafka Streams begin, if it is installed: one for each protocol.
+/// Starts one Kafka Streams application per group protocol, if Kafka Streams is installed.
 fn count_words(cluster: &Cluster, options: &Options, dir: &Path) -> io::Result<Vec<WordCount>> {
     let reader = Program::java("java", "Transfer", &[]);
     let program = Program::java(STREAMS, "WordCount", &[]);
@@ -274,7 +275,8 @@ fn count_words(cluster: &Cluster, options: &Options, dir: &Path) -> io::Result<V
     wanted.map(start).collect()
 }
 
-/// Has all of them work, and kills whom it may when some have begun.
+/// Runs the clients to completion, killing them and a broker at intervals of progress. Returns the
+/// number of kills.
 fn copy(
     cluster: &mut Cluster,
     copiers: &mut [Copier],
@@ -290,7 +292,8 @@ fn copy(
             left += usize::from(!copier.look(&cluster.bootstrap())?);
         }
         for counting in counting.iter_mut() {
-            // While one is read another would be done before anybody is killed.
+            // Defer reading until after the last kill; otherwise another client could finish
+            // meanwhile, before it is killed.
             left += usize::from(!counting.look(killed == options.kills)?);
         }
         if left == 0 {
@@ -319,7 +322,7 @@ fn copy(
     }
 }
 
-/// Whether every partition has all numbers, each once and in order.
+/// Checks that every partition contains all numbers exactly once and in order.
 fn judge(found: &[(i32, usize)], records: usize) -> Result<(), String> {
     let mut by_partition: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
     for (partition, value) in found {
@@ -331,13 +334,13 @@ fn judge(found: &[(i32, usize)], records: usize) -> Result<(), String> {
         let at = same.count();
         if at < records || values.len() > records {
             let found = values.get(at);
-            return Err(format!("partition {partition} has {found:?} in the place of {at}"));
+            return Err(format!("partition {partition} has {found:?} instead of {at}"));
         }
     }
-    if by_partition.is_empty() { Ok(()) } else { Err("a partition that is not there".into()) }
+    if by_partition.is_empty() { Ok(()) } else { Err("records from an unknown partition".into()) }
 }
 
-/// Makes a topic through the broker at a port.
+/// Creates a topic through the broker at `port`.
 fn create(port: u16, topic: &str, replicas: i16) -> io::Result<()> {
     let body = Bytes::default().i32(1).text(topic).i32(PARTITIONS).i16(replicas).i32(0).i32(0);
     let mut wire = Wire::connect(port)?;
@@ -358,7 +361,7 @@ fn fill(cluster: &Cluster, topic: &str, values: &[String]) -> io::Result<()> {
     let layout = cluster.layout()?;
     for partition in layout.iter().filter(|it| it.topic == topic) {
         let leader = cluster.brokers.iter().find(|it| i64::from(it.id) == partition.leader);
-        let leader = leader.ok_or_else(|| io::Error::other(format!("nobody leads {topic}")))?;
+        let leader = leader.ok_or_else(|| io::Error::other(format!("{topic} has no leader")))?;
         let index = i32::try_from(partition.index).unwrap_or(-1);
         let mut wire = Wire::connect(leader.plan.kafka)?;
         let (code, _offset) = wire.produce(topic, index, &batch::batch(&records, now_ms))?;

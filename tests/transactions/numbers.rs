@@ -1,4 +1,5 @@
-//! A topic that gets the numbers from 0 on, each once, though the program that writes them and the brokers are killed.
+//! A topic that must receive consecutive numbers from 0, each exactly once, while its producer and
+//! the brokers are killed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -16,10 +17,10 @@ use tests::wire::{Bytes, LIST_OFFSETS, Wire};
 
 use crate::{LOOK_AGAIN, PARTITIONS, PATIENCE, copier, create};
 
-/// Offsets that have to come after a kill before there is another one.
+/// Number of offsets that must be committed between two kills.
 const MORE: i64 = 500;
 
-/// The topic, and a cluster of its own.
+/// The topic and its dedicated cluster.
 pub(crate) struct Numbers {
     pub(crate) cluster: Cluster,
     pub(crate) dir: PathBuf,
@@ -27,7 +28,7 @@ pub(crate) struct Numbers {
     pub(crate) topic: &'static str,
 }
 
-/// What a reader is shown.
+/// A consumer's isolation level.
 #[derive(Clone, Copy)]
 enum Isolation {
     Uncommitted,
@@ -37,7 +38,7 @@ enum Isolation {
 impl Numbers {
     pub(crate) fn start(topic: &'static str) -> io::Result<Self> {
         let dir = place::scratch(topic)?;
-        // A worker of Kafka Connect need not wait for others.
+        // Let a Kafka Connect worker form its group without waiting for others.
         let settings = dir.join("brokers.toml");
         fs::write(&settings, "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n")?;
         let settings = settings.to_string_lossy().into_owned();
@@ -51,7 +52,7 @@ impl Numbers {
         Ok(Self { cluster, dir, seeded, topic })
     }
 
-    /// Waits until more was committed than now; `meanwhile` is called again and again.
+    /// Waits until more records have been committed, calling `meanwhile` on every poll.
     pub(crate) fn await_more(
         &self,
         mut meanwhile: impl FnMut() -> io::Result<()>,
@@ -60,7 +61,7 @@ impl Numbers {
         let mut before = None;
         while Instant::now() < deadline {
             meanwhile()?;
-            // While a broker begins nobody may lead.
+            // A partition may have no leader while a broker is starting.
             if let Ok(end) = self.end(Isolation::Committed)
                 && end >= *before.get_or_insert(end) + MORE
             {
@@ -69,21 +70,21 @@ impl Numbers {
             thread::sleep(LOOK_AGAIN);
         }
         Err(io::Error::other(format!(
-            "{} gets nothing more; see {}",
+            "{} is making no progress; see {}",
             self.topic,
             self.dir.display()
         )))
     }
 
-    /// Kills the broker whose turn it is, and starts it again.
+    /// Kills and restarts a broker, chosen round-robin by `turn`.
     pub(crate) fn kill_broker(&mut self, turn: usize) -> io::Result<()> {
         let place = turn % self.cluster.brokers.len();
         self.cluster.brokers[place].kill()?;
         self.cluster.brokers[place].start()
     }
 
-    /// Waits until as many numbers can be read, and no transaction is open; each must be there once. They are returned as they
-    /// stand in each partition.
+    /// Waits until all `count` numbers are readable and no transaction is open, and checks that
+    /// none is duplicated. Returns each partition's numbers in log order.
     pub(crate) fn await_all(&self, count: usize) -> io::Result<BTreeMap<i32, Vec<usize>>> {
         let reader = Program::java("java", "Transfer", &[]);
         let deadline = Instant::now() + PATIENCE;
@@ -100,7 +101,7 @@ impl Numbers {
             for (partition, value) in read {
                 let number = value.parse().ok().filter(|number| *number < count);
                 let number =
-                    number.ok_or_else(|| io::Error::other(format!("nobody wrote {value:?}")))?;
+                    number.ok_or_else(|| io::Error::other(format!("unexpected value {value:?}")))?;
                 times[number] += 1;
                 partitions.entry(partition).or_default().push(number);
             }
@@ -118,14 +119,14 @@ impl Numbers {
         }
     }
 
-    /// Stops the cluster, and forgets what it wrote.
+    /// Stops the cluster and deletes its data.
     pub(crate) fn stop(mut self) -> io::Result<()> {
         let cluster = &mut self.cluster;
         cluster.brokers.iter_mut().chain(&mut cluster.coordinators).try_for_each(Member::stop)?;
         fs::remove_dir_all(&self.dir)
     }
 
-    /// Where the partitions end for such a reader, added up.
+    /// Returns the sum of the partitions' end offsets at this isolation level.
     fn end(&self, isolation: Isolation) -> io::Result<i64> {
         let mut sum = 0;
         let layout = self.cluster.layout()?;
@@ -136,7 +137,7 @@ impl Numbers {
         for partition in partitions {
             let leader =
                 self.cluster.brokers.iter().find(|it| i64::from(it.id) == partition.leader);
-            let leader = leader.ok_or_else(|| io::Error::other("nobody leads"))?;
+            let leader = leader.ok_or_else(|| io::Error::other("a partition has no leader"))?;
             let index = i32::try_from(partition.index).unwrap_or(-1);
             let body = Bytes::default().i32(-1).i8(isolation as i8).i32(1).text(self.topic);
             let mut wire = Wire::connect(leader.plan.kafka)?;
@@ -153,7 +154,7 @@ impl Numbers {
     }
 }
 
-/// A program that can be killed and started again; dropped, it is killed.
+/// A child process that can be killed and restarted. It is killed on drop.
 pub(crate) struct Process {
     command: Command,
     running: Child,
@@ -161,13 +162,13 @@ pub(crate) struct Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ended = self.running.kill().and_then(|()| self.running.wait());
     }
 }
 
 impl Process {
-    /// Starts it; what it says is appended to a file.
+    /// Starts the process, appending its output to `log`.
     pub(crate) fn start(mut command: Command, log: &Path) -> io::Result<Self> {
         let log = OpenOptions::new().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -175,7 +176,7 @@ impl Process {
         Ok(Self { command, running })
     }
 
-    /// Kills it in the middle of whatever it does, and starts it again.
+    /// Kills the process and restarts it.
     pub(crate) fn kill(&mut self) -> io::Result<()> {
         self.running.kill()?;
         self.running.wait()?;
@@ -183,12 +184,12 @@ impl Process {
         Ok(())
     }
 
-    /// An error if it has ended.
+    /// Fails if the process has exited.
     pub(crate) fn must_run(&mut self) -> io::Result<()> {
         self.running.try_wait()?.map_or(Ok(()), |status| Err(ended(status)))
     }
 
-    /// Waits until it has done all that it had to.
+    /// Waits for the process to exit successfully.
     pub(crate) fn wait(&mut self) -> io::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -196,7 +197,7 @@ impl Process {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => return Err(ended(status)),
                 None if Instant::now() > deadline => {
-                    return Err(io::Error::other("it does not end"));
+                    return Err(io::Error::other("the program did not exit in time"));
                 }
                 None => thread::sleep(LOOK_AGAIN),
             }

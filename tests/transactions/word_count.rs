@@ -1,7 +1,9 @@
-//! Kafka Streams counts words exactly once (`exactly_once_v2`), in two processes with state of their own.
+//! Kafka Streams counts words with `exactly_once_v2`, in two processes with separate state
+//! directories.
 //!
-//! One of them is killed, and the other takes its state over. Every word is counted by one record of its own, so the counts of
-//! each word must be 1, 2, 3 and so on: one that is missing, doubled or out of turn is seen.
+//! One process is killed and the other takes over its state. Every input word produces one output
+//! record, so each word's counts must be 1, 2, 3 and so on. A missing, duplicated or reordered
+//! count is therefore detected.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,28 +17,28 @@ use tests::programs::Program;
 
 use crate::copier::{read, run};
 
-/// Different words.
+/// Number of distinct words.
 const WORDS: usize = 50;
-/// Reading all of it again takes a while.
+/// Minimum interval between reads of the whole output topic, which are slow.
 const READ_AGAIN: Duration = Duration::from_secs(2);
 
-/// The protocols by which an application shares its work out: that of consumers, and Kafka Streams' own (KIP-1071).
+/// The group protocols to test: the classic consumer protocol and the Streams protocol (KIP-1071).
 pub(crate) const PROTOCOLS: [&str; 2] = ["classic", "streams"];
 
 /// Two processes of one application.
 pub(crate) struct WordCount {
     pub(crate) program: Program,
-    /// Reads what it has written.
+    /// The client that reads the application's output.
     reader: Program,
     bootstrap: String,
     protocol: &'static str,
     dir: PathBuf,
     running: Vec<(Child, Receiver<String>)>,
-    /// Records that it reads.
+    /// Number of input records.
     words: usize,
-    /// Roughly how many it has counted: some of them perhaps in vain, or twice.
+    /// Approximate number of words counted so far, possibly including aborted or repeated work.
     counted: usize,
-    /// Processes that were started. Each tells of whole hundreds only.
+    /// Number of processes started. Each reports progress only in whole hundreds.
     launched: usize,
     read_at: Option<Instant>,
     pub(crate) is_done: bool,
@@ -45,27 +47,27 @@ pub(crate) struct WordCount {
 impl Drop for WordCount {
     fn drop(&mut self) {
         for (process, _) in &mut self.running {
-            // It may have ended by itself.
+            // The process may already have exited.
             let _ended = process.kill().and_then(|()| process.wait());
         }
     }
 }
 
 impl WordCount {
-    /// Where it reads.
+    /// The input topic.
     pub(crate) const WORDS: &str = "words";
 
-    /// Where it writes.
+    /// Returns the name of the output topic.
     pub(crate) fn counts(protocol: &str) -> String {
         format!("counts.{protocol}")
     }
 
-    /// The values of all records of a partition that it reads.
+    /// Returns the values for one partition of the input topic.
     pub(crate) fn words(records: usize) -> impl Iterator<Item = String> {
         (0..records).map(|number| format!("word-{}", number % WORDS))
     }
 
-    /// Starts both processes; `words` is how many records there are to read.
+    /// Starts both processes; `words` is the number of input records.
     pub(crate) fn start(
         [program, reader]: [Program; 2],
         bootstrap: String,
@@ -104,12 +106,12 @@ impl WordCount {
         run(self.program.command(&arguments), &self.dir.join("log"))
     }
 
-    /// How much of its work is done, in hundredths.
+    /// Returns the progress in percent.
     pub(crate) fn progress(&self) -> usize {
         100 * self.counted.min(self.words) / self.words
     }
 
-    /// Kills the process that is killed at this turn, and starts it again.
+    /// Kills and restarts one process, chosen round-robin by `turn`.
     pub(crate) fn kill(&mut self, turn: usize) -> io::Result<()> {
         let number = turn % self.running.len();
         self.running[number].0.kill()?;
@@ -118,7 +120,8 @@ impl WordCount {
         Ok(())
     }
 
-    /// Hears what the processes say, and looks whether everything was counted. `may_read` is whether there is time for that.
+    /// Processes the applications' output and, if `may_read`, checks the output topic. Returns
+    /// whether all words have been counted.
     pub(crate) fn look(&mut self, may_read: bool) -> io::Result<bool> {
         for (process, lines) in &mut self.running {
             for line in lines.try_iter() {
@@ -143,7 +146,7 @@ impl WordCount {
     }
 }
 
-/// How many words were counted; an error if one was lost or counted twice.
+/// Returns the number of words counted. Fails if a count was lost or duplicated.
 fn judge(counts: &[(i32, String)]) -> io::Result<usize> {
     let mut newest: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, line) in counts {

@@ -1,4 +1,4 @@
-//! The plain client that both engines are asked by, and how much CPU time they take meanwhile.
+//! A blocking client that drives both engines and measures their CPU time.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,12 +8,12 @@ use crate::{Done, END};
 
 const MESSAGE: [u8; 64] = [7; 64];
 
-/// CPU time of a thread: the first number of its `schedstat`, in nanoseconds.
+/// Parses a thread's CPU time: the first field of its `schedstat`, in nanoseconds.
 fn cpu_time(schedstat: &str) -> Duration {
     Duration::from_nanos(schedstat.split(' ').next().unwrap().parse().unwrap())
 }
 
-/// CPU time of all threads that run, those of the kernel that work for the process among them.
+/// CPU time of all live threads of the process, including its kernel worker threads.
 pub(crate) fn process_cpu_time() -> Duration {
     let threads = std::fs::read_dir("/proc/self/task").unwrap();
     let stats =
@@ -21,7 +21,7 @@ pub(crate) fn process_cpu_time() -> Duration {
     stats.map(|text| cpu_time(&text)).sum()
 }
 
-/// The same without this thread.
+/// CPU time of the process, excluding the calling thread.
 fn others_cpu_time() -> Duration {
     process_cpu_time() - cpu_time(&std::fs::read_to_string("/proc/thread-self/schedstat").unwrap())
 }
@@ -32,7 +32,7 @@ fn connect(addr: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Sends a message by each connection, then reads the answers, and so on.
+/// In each round, sends one message on every connection and then reads all responses.
 pub(crate) fn echo(addr: SocketAddr, connections: usize, rounds: usize) -> Done {
     let mut streams: Vec<TcpStream> = (0..connections).map(|_| connect(addr)).collect();
     let mut round = || {
@@ -51,7 +51,7 @@ pub(crate) fn echo(addr: SocketAddr, connections: usize, rounds: usize) -> Done 
     Done { p50: all.p50, cpu: all.cpu / each }
 }
 
-/// Has the server end.
+/// Stops the server.
 pub(crate) fn end(addr: SocketAddr) {
     connect(addr).write_all(END).unwrap();
 }

@@ -1,7 +1,9 @@
-//! The same work on Corelog's own engine (`runtime`) and on glommio, in turns: echoes over TCP and durable appends.
+//! Runs the same workloads, TCP echo and durable append, alternately on Corelog's engine
+//! (`runtime`) and on glommio.
 //!
-//! `cargo run --release --manifest-path bench/engines/Cargo.toml [DIRECTORY]`. The directory is on the disk that is written to.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a tool that prints")]
+//! `cargo run --release --manifest-path bench/engines/Cargo.toml [DIRECTORY]`. The directory must
+//! be on the disk to measure.
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "this is a command line tool")]
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,30 +16,31 @@ mod client;
 mod on_glommio;
 mod on_runtime;
 
-/// How many bytes an append has.
+/// Size of one append.
 const BLOCK_BYTES: usize = 4096;
-/// Appends go round in a file that was written before, as in a journal.
+/// Size of the file. Appends wrap around in a pre-written file, as in the journal.
 const FILE_BYTES: usize = 8 << 20;
-/// What a client sends that wants the server to end.
+/// The message that stops the echo server.
 const END: &[u8] = b"end";
 
 #[derive(Parser)]
-#[command(about = "The same work on Corelog's own engine and on glommio")]
+#[command(about = "Runs the same workloads on Corelog's engine and on glommio")]
 struct Arguments {
-    /// Where a file of 8 MiB is written, and removed afterwards
+    /// Directory for a temporary 8 MiB file
     #[arg(default_value = ".")]
     directory: PathBuf,
-    /// How often each engine does all of it
+    /// Number of runs per engine
     #[arg(long, default_value_t = 5)]
     pairs: usize,
 }
 
-/// What one of the two does.
+/// The workloads as implemented on one engine.
 struct Engine {
     name: &'static str,
-    /// Tells its address, and sends back what comes, until a client says [`END`].
+    /// Reports the listen address, then echoes data until a client sends [`END`].
     echo: fn(Sender<SocketAddr>),
-    /// Makes so many appends one after the other, each on disk before the next; gives how long each took, and the CPU time of all.
+    /// Runs the given number of sequential durable appends. Returns the latency of each and the
+    /// total CPU time.
     append: fn(&Path, usize) -> (Vec<Duration>, Duration),
 }
 
@@ -46,12 +49,12 @@ const ENGINES: [Engine; 2] = [
     Engine { name: "glommio", echo: on_glommio::echo, append: on_glommio::append },
 ];
 
-/// One kind of work, done once.
+/// The result of one run of one workload.
 #[derive(Clone, Copy)]
 struct Done {
-    /// The median of how long one took.
+    /// Median latency of an operation.
     p50: Duration,
-    /// CPU time of one, without the client's.
+    /// CPU time per operation, excluding the client.
     cpu: Duration,
 }
 
@@ -76,7 +79,8 @@ fn measure(engine: &Engine, directory: &Path) -> [Done; 3] {
     server.join().unwrap();
     let path = directory.join("engines.tmp");
     std::fs::write(&path, vec![0; FILE_BYTES]).unwrap();
-    // Once through the file first: writes past the page cache are slow as long as that has something of it.
+    // Warm up with one pass over the file: direct writes are slow while the page cache still holds
+    // parts of it.
     (engine.append)(&path, FILE_BYTES / BLOCK_BYTES);
     let (times, cpu) = (engine.append)(&path, 5_000);
     std::fs::remove_file(&path).unwrap();
@@ -92,7 +96,7 @@ fn main() {
     let arguments = Arguments::parse();
     let mut done: [Vec<[Done; 3]>; 2] = Default::default();
     for pair in 0..arguments.pairs.max(1) {
-        // In turns, and each goes first as often as the other.
+        // Alternate which engine runs first.
         for turn in 0..2 {
             let which = (pair + turn) % 2;
             done[which].push(measure(&ENGINES[which], &arguments.directory));

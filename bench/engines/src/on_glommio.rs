@@ -1,4 +1,4 @@
-//! On glommio.
+//! The workloads implemented on glommio.
 
 use std::net::SocketAddr;
 use std::path::Path;

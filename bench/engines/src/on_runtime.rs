@@ -1,4 +1,4 @@
-//! On Corelog's own engine.
+//! The workloads implemented on Corelog's engine.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

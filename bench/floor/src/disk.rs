@@ -1,4 +1,4 @@
-//! The file and the aligned buffers before it.
+//! The data file and its aligned write buffers.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -8,33 +8,35 @@ use std::path::Path;
 
 use crate::ring::{Ring, Write};
 
-/// What one write carries at most.
+/// Maximum size of one write.
 const BUFFER_BYTES: usize = 256 * 1024;
 const BUFFERS: usize = 32;
 const BLOCK_BYTES: usize = 4096;
-/// The file is written round and round.
+/// Size of the file, which is written circularly.
 const FILE_BYTES: u64 = 1 << 30;
-/// Writes under way before what has gathered must wait for more. Two keep the device busy.
+/// Maximum number of writes in flight before a partially filled buffer has to wait. Two keep the
+/// device busy.
 const GROUPS_MAX: u64 = 2;
 
-/// Appends go into buffers, buffers to the file.
+/// Collects appends in buffers and writes the buffers to the file.
 pub(crate) struct Disk {
     file: File,
     durable: bool,
     buffers: Vec<&'static mut [u8]>,
-    /// Bytes in the buffer that is being filled.
+    /// Number of bytes in the current buffer.
     filled: usize,
-    /// The number of the write that the buffer being filled will be; it is in buffer `next % BUFFERS`.
+    /// Sequence number of the next write. Its buffer, the current one, is `next % BUFFERS`.
     next: u64,
-    /// Every write below this number is done.
+    /// All writes with a lower sequence number have completed.
     done: u64,
-    /// Which writes from `done` on are done, by number modulo `BUFFERS`.
+    /// Writes that completed out of order, indexed by sequence number modulo `BUFFERS`.
     ahead: [bool; BUFFERS],
     at: u64,
 }
 
 impl Disk {
-    /// A file all of whose blocks were written before, so that no write changes its extents.
+    /// Opens the file and pre-writes all its blocks, so that later writes do not change its
+    /// extents.
     pub(crate) fn open(path: &Path, durable: bool) -> io::Result<Self> {
         let mut file = OpenOptions::new()
             .create(true)
@@ -49,7 +51,7 @@ impl Disk {
             }
             file.sync_all()?;
         }
-        // Touched now, so that no page fault is left for the load.
+        // Touch the buffers now to avoid page faults under load.
         for buffer in &mut buffers {
             buffer.fill(0);
         }
@@ -65,18 +67,19 @@ impl Disk {
         })
     }
 
-    /// Tells the kernel of the buffers.
+    /// Registers the buffers with io_uring.
     pub(crate) fn register(&self, ring: &Ring) -> io::Result<()> {
         ring.register(&self.buffers)
     }
 
-    /// Whether so many bytes find room without waiting.
+    /// Whether `bytes` bytes fit into the free buffers.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let free = BUFFERS as u64 - (self.next - self.done);
         bytes <= (free as usize * BUFFER_BYTES).saturating_sub(self.filled)
     }
 
-    /// Copies a batch in; there must be room. Gives the number of the write that completes it.
+    /// Copies a batch into the buffers, which must have capacity. Returns the sequence number of
+    /// the write that contains the end of the batch.
     pub(crate) fn append(&mut self, ring: &mut Ring, mut batch: &[u8]) -> io::Result<u64> {
         let mut last = self.next;
         while !batch.is_empty() {
@@ -94,7 +97,8 @@ impl Disk {
         Ok(last)
     }
 
-    /// Starts the write of what has gathered, if answers wait for it and the device has time.
+    /// Submits the current buffer if responses are waiting for it and fewer than `GROUPS_MAX`
+    /// writes are in flight.
     pub(crate) fn flush(&mut self, ring: &mut Ring) -> io::Result<()> {
         if self.durable && self.filled > 0 && self.next - self.done < GROUPS_MAX {
             self.submit(ring)?;
@@ -122,13 +126,14 @@ impl Disk {
         Ok(())
     }
 
-    /// Notes that a write ended.
+    /// Records the completion of a write.
     pub(crate) fn written(&mut self, number: u32, result: i32) -> io::Result<()> {
         if result <= 0 || !(result as usize).is_multiple_of(BLOCK_BYTES) {
             return Err(io::Error::from_raw_os_error(result.saturating_neg()));
         }
         self.ahead[number as usize % BUFFERS] = true;
-        // The order of numbers is the order of answers, whatever order the device chooses.
+        // Advance in sequence order, so that responses stay ordered even if the device completes
+        // writes out of order.
         while self.done < self.next {
             let ended = &mut self.ahead[(self.done % BUFFERS as u64) as usize];
             if !std::mem::take(ended) {
@@ -139,7 +144,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether an answer may go out whose batch is in the write of this number.
+    /// Whether the response for a batch in write `number` may be sent.
     pub(crate) fn may_answer(&self, number: u64) -> bool {
         !self.durable || number < self.done
     }

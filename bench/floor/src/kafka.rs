@@ -1,4 +1,4 @@
-//! As much Kafka as a producer needs.
+//! The subset of the Kafka protocol that a producer needs.
 
 use std::net::SocketAddr;
 
@@ -17,32 +17,34 @@ use protocol::kafka::{Api, RequestHeader};
 use protocol::reader::Reader;
 use protocol::wire::{Version, Wire};
 
-/// What is advertised; flexible versions of produce would only cost more to answer.
+/// The advertised API versions. Flexible Produce versions are left out because they cost more to
+/// handle.
 const SERVED: [(Api, i16, i16); 6] = [
     (Api::Produce, 3, 8),
-    // Never asked for: librdkafka writes batches of magic 2 only to those who can also read them.
+    // Never used, but librdkafka only writes magic 2 batches to brokers that advertise this Fetch
+    // version.
     (Api::Fetch, 4, 4),
-    // Nor this: it takes that for a sign of lz4.
+    // Never used, but librdkafka infers LZ4 support from FindCoordinator.
     (Api::FindCoordinator, 0, 0),
     (Api::Metadata, 1, 8),
     (Api::ApiVersions, 0, 3),
     (Api::CreateTopics, 2, 4),
 ];
 
-/// The parts of a batch's header that are looked at.
+/// Positions of the batch header fields that are read.
 const BATCH_CRC: std::ops::Range<usize> = 17..21;
 const BATCH_CHECKED_FROM: usize = 21;
 const BATCH_LAST_OFFSET_DELTA: std::ops::Range<usize> = 23..27;
 
-/// The one broker, and its topics: whatever anyone asks for.
+/// The state of the single broker. Every requested topic exists.
 pub(crate) struct Topics {
     host: String,
     port: i32,
-    /// The next offset of each partition, over all topics together.
+    /// The next offset of each partition index, shared by all topics.
     ends: Vec<i64>,
 }
 
-/// Why a request is not answered.
+/// The reason that a request gets no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
     #[error(transparent)]
@@ -51,29 +53,30 @@ pub(crate) enum Broken {
     Encode(#[from] protocol::wire::EncodeError),
     #[error(transparent)]
     Header(#[from] HeaderError),
-    #[error("that is more than a producer needs")]
+    #[error("unsupported API or version")]
     NotServed,
-    #[error("a length does not fit")]
+    #[error("length is too large to encode")]
     TooLong,
-    /// Not the peer's fault: the floor gives way.
-    #[error("the disk: {0}")]
+    /// A disk error, which terminates the server.
+    #[error("disk error: {0}")]
     Disk(#[from] std::io::Error),
 }
 
-/// What to do about a request.
+/// The result of handling a request.
 pub(crate) enum Reply {
-    /// The answer was written.
+    /// The response is encoded and can be sent immediately.
     Now,
-    /// The answer was written and may leave when this write is done.
+    /// The response is encoded and can be sent once the write with this sequence number completes.
     After(u64),
-    /// The disk has no room: try again later.
+    /// The write buffers are full; the request must be retried later.
     Full,
 }
 
-/// Where batches go.
+/// The destination of produced batches.
 pub(crate) trait Sink {
     fn has_room(&self, bytes: usize) -> bool;
-    /// Gives the number of the write that completes the batch.
+    /// Appends a batch. Returns the sequence number of the write that contains the end of the
+    /// batch.
     fn append(&mut self, batch: &[u8]) -> std::io::Result<u64>;
 }
 
@@ -86,7 +89,8 @@ impl Topics {
         }
     }
 
-    /// Handles one frame, without its length, and appends the answer to `out`.
+    /// Handles one request frame, given without its length prefix, and appends the response to
+    /// `out`.
     pub(crate) fn handle(
         &mut self,
         frame: &[u8],
@@ -96,7 +100,8 @@ impl Topics {
         let mut reader = Reader::request(frame);
         let header = match RequestHeader::decode(&mut reader) {
             Ok(header) => header,
-            // A client's first question may be in a version of the future.
+            // A client's first ApiVersions request may use a newer version than this server
+            // supports.
             Err(HeaderError::UnsupportedVersion { api: Api::ApiVersions, head }) => {
                 versions(head.correlation_id, Version { number: 0, flexible: false }, out)?;
                 return Ok(Reply::Now);
@@ -167,7 +172,7 @@ impl Topics {
         Ok(Reply::After(write))
     }
 
-    /// Checks a batch and gives it offsets.
+    /// Validates a batch and returns the base offset assigned to it.
     fn place(&mut self, partition: i32, batch: &[u8]) -> Result<i64, ErrorCode> {
         let end = usize::try_from(partition).ok().and_then(|index| self.ends.get_mut(index));
         let end = end.ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -270,7 +275,7 @@ fn answer<'a>(
     body: &impl Wire<'a>,
     out: &mut Vec<u8>,
 ) -> Result<Reply, Broken> {
-    // No flexible version is advertised but that of ApiVersions.
+    // ApiVersions is the only API advertised with a flexible version.
     if header.version.flexible {
         return Err(Broken::NotServed);
     }
@@ -280,7 +285,7 @@ fn answer<'a>(
     Ok(Reply::Now)
 }
 
-/// Starts an answer; gives where.
+/// Writes a response header and returns its position in `out`.
 fn begin(correlation_id: i32, out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -288,7 +293,7 @@ fn begin(correlation_id: i32, out: &mut Vec<u8>) -> usize {
     start
 }
 
-/// Writes the length of the answer that began at `start`.
+/// Fills in the length prefix of the response at `start`.
 fn end(start: usize, out: &mut [u8]) -> Result<(), Broken> {
     let bytes = i32::try_from(out.len() - start - 4).or(Err(Broken::TooLong))?;
     out[start..start + 4].copy_from_slice(&bytes.to_be_bytes());

@@ -1,14 +1,15 @@
-//! The floor: the least a machine can do for a produce request.
+//! `floor`: a baseline server that does the minimum work needed to serve a Produce request.
 //!
-//! One pinned thread around a bare io_uring receives, splits frames, checks each batch's CRC-32C,
-//! copies it into registered aligned buffers, writes those with direct I/O, and answers. With
-//! `--durable` an answer waits until a synchronous write holds its batch; whatever arrives during
-//! one write goes out with the next. There are no logs, no offsets that mean anything, no order
-//! between partitions, no recovery, no fetch: a broker that costs one and a half times this has
-//! little left to remove.
+//! One pinned thread on a bare io_uring receives data, splits frames, checks each batch's CRC-32C,
+//! copies the batch into registered aligned buffers, writes them with direct I/O, and responds.
+//! With `--durable`, a response waits for a synchronous write of its batch; batches that arrive
+//! during one write go into the next. There are no logs, meaningful offsets, ordering across
+//! partitions, recovery or Fetch. A broker within 1.5 times this cost has little overhead left to
+//! remove.
 //!
-//! It speaks as much Kafka as a producer needs (ApiVersions, Metadata, CreateTopics, Produce 3 to
-//! 8), so that the very load that drives a broker drives the floor. Every topic exists.
+//! The server implements the Kafka APIs that a producer needs (ApiVersions, Metadata, CreateTopics,
+//! Produce v3 to v8), so the same load generator can drive it and a real broker. Every topic
+//! exists.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command line tool")]
 
 mod disk;
@@ -23,27 +24,27 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// The least a machine can do for a produce request.
+/// A baseline server that does the minimum work needed to serve a Produce request.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Where producers connect.
+    /// Address to listen on.
     #[arg(long, default_value = "127.0.0.1:0")]
     listen: SocketAddr,
-    /// The file that is written round and round; on a real disk.
+    /// Data file, written circularly; should be on a real disk.
     #[arg(long)]
     file: PathBuf,
-    /// Answer only when a synchronous write holds the batch.
+    /// Respond only after the batch has been written synchronously.
     #[arg(long)]
     durable: bool,
-    /// Partitions of every topic.
+    /// Number of partitions per topic.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(i32).range(1..=100_000))]
     partitions: i32,
-    /// The CPU to run on.
+    /// CPU to pin the server thread to.
     #[arg(long)]
     cpu: Option<usize>,
 }
 
-/// Why the floor gave way.
+/// A fatal server error.
 #[derive(Debug, thiserror::Error)]
 enum FloorError {
     #[error("{what}: {error}")]

@@ -1,36 +1,36 @@
-//! One producer's connection: bytes in, answers out, in the order of their requests.
+//! A producer connection: buffers requests and sends responses in request order.
 
 use std::collections::VecDeque;
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 
-/// Room for the largest request and what follows it.
+/// Size of the receive buffer: the largest request plus the data that follows it.
 const INTAKE_BYTES: usize = 8 << 20;
-/// Larger requests end their connection.
+/// Maximum request size. A larger request closes the connection.
 const FRAME_BYTES_MAX: usize = 4 << 20;
 
-/// A connection and its buffers. Nothing in here moves while the kernel holds a pointer into it:
-/// the intake has a fixed size, and what is being sent is not touched.
+/// A connection and its buffers. No buffer moves while the kernel holds a pointer into it: the
+/// receive buffer has a fixed size, and the send buffer is not modified during a send.
 pub(crate) struct Peer {
     stream: TcpStream,
     intake: Box<[u8]>,
-    /// What of the intake is filled and not handled yet.
+    /// Start of the unprocessed data in the receive buffer; `to` is its end.
     from: usize,
     to: usize,
     pub(crate) receiving: bool,
-    /// Answers, and up to where they may leave.
+    /// Encoded responses. The first `sendable` bytes are ready to be sent.
     out: Vec<u8>,
     free: usize,
-    /// For each held answer, the write it waits for and where in `out` it ends.
+    /// For each delayed response, the write it waits for and its end position in `out`.
     held: VecDeque<(u64, usize)>,
     sending: Vec<u8>,
     sent: usize,
     pub(crate) gone: bool,
 }
 
-/// A request's frame, or why there is none.
+/// The state of the next request frame in the receive buffer.
 pub(crate) enum Front {
-    /// Behind the length prefix.
+    /// A complete frame; the range excludes the length prefix.
     Frame(std::ops::Range<usize>),
     Part,
     TooLarge,
@@ -61,7 +61,7 @@ impl Peer {
         self.to += bytes;
     }
 
-    /// The first request that was not handled yet.
+    /// Returns the first unprocessed request frame.
     pub(crate) fn front(&self) -> Front {
         let have = &self.intake[self.from..self.to];
         let Some((prefix, rest)) = have.split_first_chunk::<4>() else { return Front::Part };
@@ -75,16 +75,16 @@ impl Peer {
         Front::Frame(self.from + 4..self.from + 4 + bytes)
     }
 
-    /// The frame's bytes and the place for its answer.
+    /// Returns the frame's bytes and the buffer for its response.
     pub(crate) fn work(&mut self, frame: &std::ops::Range<usize>) -> (&[u8], &mut Vec<u8>) {
         (&self.intake[frame.clone()], &mut self.out)
     }
 
-    /// The frame was handled; its answer, if it has one, waits for `write`.
+    /// Marks the frame as processed. Its response, if any, is delayed until `write` completes.
     pub(crate) fn handled(&mut self, frame: &std::ops::Range<usize>, write: Option<u64>) {
         self.from = frame.end;
         match (write, self.held.back_mut()) {
-            // An answer behind a held one leaves no earlier than that.
+            // A response queued after a delayed one is delayed with it, to preserve order.
             (None, None) => self.free = self.out.len(),
             (None, Some(last)) => last.1 = self.out.len(),
             (Some(write), Some(last)) if last.0 == write => last.1 = self.out.len(),
@@ -92,7 +92,7 @@ impl Peer {
         }
     }
 
-    /// Lets every answer leave whose write is done.
+    /// Makes all responses whose writes have completed ready to send.
     pub(crate) fn release(&mut self, done: impl Fn(u64) -> bool) {
         while let Some(&(write, end)) = self.held.front()
             && done(write)
@@ -102,7 +102,7 @@ impl Peer {
         }
     }
 
-    /// Where the next bytes go; moves what is left to the front first.
+    /// Compacts the receive buffer and returns its free space.
     pub(crate) fn room(&mut self) -> &mut [u8] {
         if self.from > 0 {
             self.intake.copy_within(self.from..self.to, 0);
@@ -112,7 +112,7 @@ impl Peer {
         &mut self.intake[self.to..]
     }
 
-    /// What to send now; none while a send is under way or nothing may leave.
+    /// Returns the bytes to send next, or `None` if a send is in flight or no response is ready.
     pub(crate) fn start_sending(&mut self) -> Option<&[u8]> {
         if !self.sending.is_empty() || self.free == 0 {
             return None;
@@ -127,7 +127,7 @@ impl Peer {
         Some(&self.sending)
     }
 
-    /// Notes that so much was sent; gives the rest, if there is one.
+    /// Records that `bytes` bytes were sent and returns the unsent remainder, if any.
     pub(crate) fn sent(&mut self, bytes: usize) -> Option<&[u8]> {
         self.sent += bytes;
         if self.sent < self.sending.len() {
@@ -137,15 +137,15 @@ impl Peer {
         None
     }
 
-    /// Closes the connection, which ends what the kernel has under way. Gives whether it has let go
-    /// of this peer's buffers.
+    /// Shuts down the socket, which ends its pending operations. Returns whether the kernel has
+    /// released this peer's buffers.
     pub(crate) fn close(&self) -> bool {
-        // It may be closed already.
+        // The socket may already be closed.
         let _closed = self.stream.shutdown(Shutdown::Both);
         !self.receiving && self.sending.is_empty()
     }
 
-    /// A failed send leaves nothing to wait for.
+    /// Discards the output after a failed send and marks the connection as closed.
     pub(crate) fn drop_output(&mut self) {
         self.sending.clear();
         self.gone = true;

@@ -1,27 +1,27 @@
-//! The io_uring, and what of it takes unsafe code.
-#![expect(unsafe_code, reason = "the kernel is handed raw pointers; see each block")]
+//! A thin io_uring wrapper that contains the unsafe code.
+#![expect(unsafe_code, reason = "raw pointers are passed to the kernel; see the SAFETY comments")]
 
 use std::io;
 use std::os::fd::RawFd;
 
 use io_uring::{IoUring, opcode, squeue, types};
 
-/// Entries of the submission queue: more than can ever be under way.
+/// Submission queue size; larger than the maximum number of operations in flight.
 const ENTRIES: u32 = 256;
 
-/// One ring, for one thread.
+/// An io_uring used by a single thread.
 pub(crate) struct Ring {
     ring: IoUring,
 }
 
-/// What a completion is of.
+/// The operation that a completion belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Event {
     Accepted,
-    /// Of the peer in this slot.
+    /// A receive on the peer in this slot.
     Received(u32),
     Sent(u32),
-    /// Of the write with this number, modulo 2^32.
+    /// The write with this sequence number, modulo 2^32.
     Written(u32),
 }
 
@@ -53,9 +53,9 @@ impl Ring {
         Ok(Self { ring })
     }
 
-    /// Hands `buffers` to the kernel once and for all.
+    /// Registers `buffers` with the kernel for the lifetime of the ring.
     ///
-    /// The caller keeps them where they are for as long as the ring lives.
+    /// The caller must not move them while the ring exists.
     pub(crate) fn register(&self, buffers: &[&'static mut [u8]]) -> io::Result<()> {
         let slices: Vec<libc::iovec> = buffers
             .iter()
@@ -64,11 +64,11 @@ impl Ring {
                 iov_len: buffer.len(),
             })
             .collect();
-        // SAFETY: the buffers are 'static, so they are valid until the ring is gone.
+        // SAFETY: the buffers are 'static, so they outlive the ring.
         unsafe { self.ring.submitter().register_buffers(&slices) }
     }
 
-    /// Waits for at least one completion and gives all that are there.
+    /// Waits for at least one completion and stores all available completions in `into`.
     pub(crate) fn wait(&mut self, into: &mut Vec<(Event, i32)>) -> io::Result<()> {
         into.clear();
         loop {
@@ -90,14 +90,14 @@ impl Ring {
         self.push(&accept.build(), Event::Accepted)
     }
 
-    /// `into` must stay where it is until the completion: the caller's duty.
+    /// Submits a receive. The caller must not move `into` until the operation completes.
     pub(crate) fn receive(&mut self, fd: RawFd, into: &mut [u8], peer: u32) -> io::Result<()> {
         let bytes = u32::try_from(into.len()).unwrap_or(u32::MAX);
         let receive = opcode::Recv::new(types::Fd(fd), into.as_mut_ptr(), bytes);
         self.push(&receive.build(), Event::Received(peer))
     }
 
-    /// `bytes` must stay where they are until the completion: the caller's duty.
+    /// Submits a send. The caller must not move `bytes` until the operation completes.
     pub(crate) fn send(&mut self, fd: RawFd, bytes: &[u8], peer: u32) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let send =
@@ -105,7 +105,7 @@ impl Ring {
         self.push(&send.build(), Event::Sent(peer))
     }
 
-    /// Writes the front of a registered buffer.
+    /// Submits a write of a prefix of a registered buffer.
     pub(crate) fn write(&mut self, write: &Write<'_>) -> io::Result<()> {
         let bytes = u32::try_from(write.bytes.len()).unwrap_or(u32::MAX);
         let fixed =
@@ -116,32 +116,33 @@ impl Ring {
 
     fn push(&mut self, entry: &squeue::Entry, event: Event) -> io::Result<()> {
         let entry = entry.clone().user_data(event.to_bits());
-        // SAFETY: what the entry points to outlives its completion; see each caller.
+        // SAFETY: the memory that the entry points to stays valid until completion; see each
+        // caller.
         let pushed = unsafe { self.ring.submission().push(&entry) };
         pushed.map_err(|full| io::Error::other(full.to_string()))
     }
 }
 
-/// One write of a registered buffer.
+/// A write from a registered buffer.
 pub(crate) struct Write<'a> {
     pub(crate) fd: RawFd,
-    /// Where in the file.
+    /// File offset in bytes.
     pub(crate) at: u64,
-    /// The front of the buffer, in whole blocks.
+    /// The prefix of the buffer to write; a whole number of blocks.
     pub(crate) bytes: &'a [u8],
-    /// Which of the registered buffers.
+    /// Index of the registered buffer.
     pub(crate) buffer: u16,
     pub(crate) durable: bool,
     pub(crate) number: u32,
 }
 
-/// Ties this thread to one CPU.
+/// Pins the calling thread to `cpu`.
 pub(crate) fn pin(cpu: usize) -> io::Result<()> {
     let bits = 8 * size_of::<libc::cpu_set_t>();
     if cpu >= bits {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));
     }
-    // SAFETY: a set of zeros is a valid set, and `cpu` lies inside it.
+    // SAFETY: an all-zero `cpu_set_t` is valid, and `cpu` is within its bounds.
     let result = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(cpu, &mut set);

@@ -1,4 +1,4 @@
-//! The loop: wait, handle what came, write, answer.
+//! The event loop: waits for completions, handles requests, writes batches and sends responses.
 
 use std::convert::Infallible;
 use std::io;
@@ -11,7 +11,7 @@ use crate::kafka::{Broken, Reply, Sink, Topics};
 use crate::peer::{Front, Peer};
 use crate::ring::{Event, Ring};
 
-/// More connections than this are closed at once.
+/// Maximum number of connections. Further connections are closed immediately.
 const PEERS_MAX: usize = 64;
 
 pub(crate) struct Server {
@@ -22,7 +22,7 @@ pub(crate) struct Server {
     peers: Vec<Option<Peer>>,
 }
 
-/// The disk as the place where batches go.
+/// A `Sink` that appends batches to the data file.
 struct Appender<'a> {
     disk: &'a mut Disk,
     ring: &'a mut Ring,
@@ -114,7 +114,7 @@ impl Server {
         }
     }
 
-    /// Handles every whole frame of a peer, as long as the disk has room.
+    /// Handles all complete frames of a peer while the write buffers have capacity.
     fn handle_all(&mut self, slot: usize) -> io::Result<()> {
         let Some(Some(peer)) = self.peers.get_mut(slot) else { return Ok(()) };
         while !peer.gone {
@@ -139,7 +139,7 @@ impl Server {
         Ok(())
     }
 
-    /// Sends what may leave, asks for more, and forgets peers that have gone.
+    /// Sends ready responses and submits the next receive, or removes the peer if it is closed.
     fn move_bytes(&mut self, slot: usize) -> io::Result<()> {
         let Some(place) = self.peers.get_mut(slot) else { return Ok(()) };
         let Some(peer) = place else { return Ok(()) };
@@ -165,9 +165,9 @@ impl Server {
     }
 }
 
-/// The connection that the kernel just opened for us.
-#[expect(unsafe_code, reason = "a descriptor from the kernel becomes an owned one")]
+/// Takes ownership of a newly accepted socket.
+#[expect(unsafe_code, reason = "takes ownership of a raw file descriptor")]
 fn owned(descriptor: i32) -> TcpStream {
-    // SAFETY: a completed accept gave this descriptor, and nobody else has it.
+    // SAFETY: the descriptor comes from a completed accept and has no other owner.
     unsafe { TcpStream::from_raw_fd(descriptor) }
 }

@@ -1,8 +1,8 @@
-//! The stock client: librdkafka's producer and consumer, in a process of their own.
+//! The benchmark client: librdkafka's producer and consumer, run in a separate process.
 //!
-//! The harness starts this program again with a [`Job`], pinned to a CPU if it wants, and reads an
-//! [`Outcome`] from its standard output. So the client's CPU and memory are its own, and every run
-//! begins with a fresh client, as it begins with a fresh topic.
+//! The harness re-executes this binary with a [`Job`], optionally pinned to a CPU, and reads an
+//! [`Outcome`] from its standard output. The client's CPU and memory are therefore measured
+//! separately, and every run starts with a fresh client as well as a fresh topic.
 
 mod bench;
 mod consume;
@@ -36,13 +36,13 @@ pub(crate) use logins::LoginsJob;
 pub(crate) use stalled::StalledJob;
 pub(crate) use transactions::TransactionsJob;
 
-/// librdkafka's settings by their names.
+/// librdkafka configuration properties.
 pub(crate) type Settings = BTreeMap<String, String>;
 
-/// Nothing here may take longer than this.
+/// Timeout for any client operation.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// Whom to drive, over what.
+/// The cluster and topic that a job runs against.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Target {
     pub(crate) bootstrap: String,
@@ -50,7 +50,7 @@ pub(crate) struct Target {
     pub(crate) partitions: i32,
 }
 
-/// What the client shall do.
+/// A task for the client process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Job {
     Produce(ProduceJob),
@@ -63,32 +63,32 @@ pub(crate) enum Job {
     Logins(LoginsJob),
     Stalled(StalledJob),
     Device(DeviceJob),
-    /// The same in the protocol of NATS.
+    /// Runs the inner job over the NATS protocol.
     Nats(Box<Self>),
 }
 
-/// Records as fast as they are taken, or at a rate.
+/// Produces records at maximum speed or at a fixed rate.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ProduceJob {
     pub(crate) target: Target,
     pub(crate) record_bytes: usize,
-    /// Over all producers.
+    /// Total number of records across all producers.
     pub(crate) records: u64,
     pub(crate) producers: usize,
-    /// Records that go to one partition before the next has its turn.
+    /// Number of consecutive records sent to one partition.
     pub(crate) chunk: u64,
-    /// How many keys there are; 0 for records without. With keys, librdkafka chooses the partition.
+    /// Number of distinct keys, or 0 for no keys. With keys, librdkafka chooses the partition.
     pub(crate) keys: u64,
-    /// Records a second, over all producers; 0 is as fast as they are taken.
+    /// Records per second across all producers, or 0 for unlimited.
     pub(crate) rate: u64,
-    /// Words instead of noise, for compression.
+    /// Whether payloads are compressible text instead of random bytes.
     pub(crate) text: bool,
-    /// Whether each record's way to its acknowledgement is timed; costs the client CPU.
+    /// Whether to measure each record's acknowledgement latency, which costs client CPU.
     pub(crate) timed: bool,
     pub(crate) settings: Settings,
 }
 
-/// Everything the topic holds, `passes` times.
+/// Consumes the whole topic `passes` times.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ConsumeJob {
     pub(crate) target: Target,
@@ -97,63 +97,64 @@ pub(crate) struct ConsumeJob {
     pub(crate) settings: Settings,
 }
 
-/// Records at a steady rate, each timed from the moment it was due until it was acknowledged and
-/// until it was consumed.
+/// Produces at a fixed rate and measures the time from each record's scheduled send to its
+/// acknowledgement and to its consumption.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LatencyJob {
     pub(crate) target: Target,
     pub(crate) record_bytes: usize,
-    /// Records a second.
+    /// Records per second.
     pub(crate) rate: u64,
     pub(crate) warm_up: Duration,
     pub(crate) duration: Duration,
-    /// Whether there is a consumer.
+    /// Whether to run a consumer.
     pub(crate) consume: bool,
     pub(crate) producer: Settings,
     pub(crate) consumer: Settings,
 }
 
-/// A backlog read while records go on arriving.
+/// Consumes a backlog while a producer keeps writing.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DrainJob {
     /// The topic with the backlog.
     pub(crate) target: Target,
-    /// How long records arrive before the draining begins.
+    /// How long the producer runs before the consumer starts.
     pub(crate) before: Duration,
     pub(crate) record_bytes: usize,
-    /// Records a second.
+    /// Records per second.
     pub(crate) rate: u64,
-    /// The broker's processes, because their CPU is wanted for the draining alone.
+    /// The broker's process IDs, used to measure its CPU time during the drain phase only.
     pub(crate) pids: Vec<u32>,
     pub(crate) producer: Settings,
     pub(crate) consumer: Settings,
 }
 
-/// Records from Kafka's own tool.
+/// Produces records with Kafka's `kafka-producer-perf-test`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct JavaJob {
     pub(crate) target: Target,
     pub(crate) class_path: String,
-    /// Where its payloads are put.
+    /// Path of the payload file to generate.
     pub(crate) lines: PathBuf,
     pub(crate) record_bytes: usize,
     pub(crate) records: u64,
     pub(crate) settings: Settings,
 }
 
-/// Small durable writes without a broker.
+/// Measures small durable writes directly on the disk, without a broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DeviceJob {
     pub(crate) file: PathBuf,
     pub(crate) duration: Duration,
 }
 
-/// What the client saw.
+/// The measurements of one job.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Outcome {
-    /// By name, with the unit in the name.
+    /// Values by name; the name includes the unit.
     pub(crate) figures: BTreeMap<String, f64>,
-    /// Whole histograms in nanoseconds, as `HdrHistogram` V2 in base64, so that runs can be merged.
+    /// Full histograms in nanoseconds, as base64-encoded `HdrHistogram` V2, so that runs can be
+    /// merged.
     pub(crate) histograms: BTreeMap<String, String>,
 }
 
@@ -162,7 +163,8 @@ impl Outcome {
         self.figures.insert(name.to_owned(), value);
     }
 
-    /// The usual percentiles in microseconds, under names that begin with `name`.
+    /// Stores the histogram and its standard percentiles, in microseconds, under keys prefixed with
+    /// `name`.
     pub(crate) fn set_latency(&mut self, name: &str, latency: &Histogram<u64>) {
         for (suffix, quantile) in
             [("p50", 0.5), ("p99", 0.99), ("p999", 0.999), ("p9999", 0.9999), ("max", 1.0)]
@@ -175,10 +177,10 @@ impl Outcome {
     }
 }
 
-/// Does the job; the last step of a client process.
+/// Runs the job in the client process.
 ///
 /// # Errors
-/// The broker refused, or lost something, or the time is up.
+/// Fails if the broker rejects a request or loses records, or if the job times out.
 pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
     let own = std::process::id();
     let before = usage::process::Usage::of(own)?;
@@ -202,11 +204,11 @@ pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// A librdkafka configuration: who, then what the job says.
+/// Builds a librdkafka configuration from the target and the job's settings.
 fn config(target: &Target, settings: &Settings) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &target.bootstrap).set("client.id", "side-by-side");
-    // Else it asks for an address of the other family first.
+    // Otherwise librdkafka tries IPv6 first.
     config.set("broker.address.family", "v4");
     for (name, value) in settings {
         config.set(name, value);

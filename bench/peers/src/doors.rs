@@ -1,7 +1,7 @@
-//! Brokers with TLS, logins and rules, the same on both sides.
+//! Starts brokers with TLS, SASL and ACLs, configured identically for Corelog and Kafka.
 //!
-//! The harness itself comes by the port that has nothing of all that, and may do everything. Clients that are measured come by
-//! others, as a user who may read and write the topics of a comparison and nothing else.
+//! The harness uses a plaintext listener with full access. Measured clients use the secured
+//! listeners, as a user who may only read and write the benchmark topics.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,28 +19,29 @@ use crate::system::{self, Running, System};
 pub(crate) const USER: &str = "alice";
 pub(crate) const PASSWORD: &str = "open sesame";
 
-/// What Corelog would hold back by default: thousands of new connections from one address.
+/// Raises Corelog's connection limits, which by default throttle thousands of new connections from
+/// one address.
 const LIMITS: &str = "[limits]\nconnections-max = 50000\nconnections-per-ip-max = 50000\n\
     connections-per-second = 50000\n";
 
-/// One way to come in.
+/// A secured listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Door {
     Tls,
-    /// With a login, but nothing is encrypted.
+    /// SASL authentication without encryption.
     Bare,
 }
 
-/// The ways into a broker.
+/// The secured listeners of a broker.
 #[derive(Debug, Clone)]
 pub(crate) struct Doors {
     tls: u16,
     bare: u16,
-    /// Who vouches for the broker.
+    /// The CA certificate that signed the broker's certificate.
     pub(crate) ca: PathBuf,
 }
 
-/// Starts a broker over an empty directory, with a user and rules about him.
+/// Starts a broker in an empty directory and creates the user and its ACLs.
 pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<(Running, Doors), PeersError> {
     let mut plan = system::plan(system, &format!("{}-secured", system.name()), cpu)?;
     let mut seeded = Seeded::new(u64::from(std::process::id()) * 2_654_435_761 + 18);
@@ -48,7 +49,7 @@ pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<(Running, Door
     fs::create_dir_all(&folder)?;
     let authority = Authority::new(&folder, "authority")?;
     let server = authority.certificate("server")?;
-    // Kafka wants both in one file.
+    // Kafka needs the key and the certificate in one file.
     let both = [fs::read(&server.key)?, fs::read(&server.certificate)?].concat();
     let store = folder.join("server.pem");
     fs::write(&store, both)?;
@@ -80,7 +81,7 @@ pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<(Running, Door
     Ok((running, doors))
 }
 
-/// Our command line speaks with both brokers.
+/// Runs a `corelog` CLI command, which works against both brokers.
 fn tell(bootstrap: &str, arguments: &[&str]) -> Result<(), PeersError> {
     let mut command = Command::new(place::corelog()?);
     let output = command.args(arguments).args(["--bootstrap", bootstrap]).output()?;
@@ -134,7 +135,7 @@ fn kafka(plan: &Plan, doors: &Doors, store: &Path) -> String {
 }
 
 impl Doors {
-    /// What the Java client needs for one of them.
+    /// Java client settings for the given listener.
     pub(crate) fn java_settings(&self, door: Door) -> Settings {
         let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
         let login = format!("{module} required username=\"{USER}\" password=\"{PASSWORD}\";");
@@ -149,13 +150,14 @@ impl Doors {
         settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
-    /// Where one connects.
+    /// The address of the given listener.
     pub(crate) fn address(&self, door: Door) -> String {
         let port = if door == Door::Tls { self.tls } else { self.bare };
         format!("127.0.0.1:{port}")
     }
 
-    /// What librdkafka needs to come in. It offers the cipher first that both brokers then choose.
+    /// librdkafka settings for the given listener. Both brokers select the first cipher suite that
+    /// librdkafka offers.
     pub(crate) fn settings(&self, door: Door) -> Settings {
         let protocol = if door == Door::Tls { "sasl_ssl" } else { "sasl_plaintext" };
         let ca = self.ca.display().to_string();

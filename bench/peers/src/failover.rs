@@ -1,4 +1,4 @@
-//! Workload 13: how long nothing is acknowledged when the broker that leads is killed.
+//! Workload 13: measures how long produce requests go unacknowledged after the leader is killed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -8,8 +8,8 @@ use crate::client::Target;
 use crate::recover::{acknowledged, restless};
 use crate::system::Running;
 
-/// Kills the leader of the topic's one partition under a producer that knows it, and gives the time until another
-/// one has acknowledged a record. The cluster is whole again afterwards.
+/// Kills the leader of the topic's only partition while a producer is connected to it, and returns
+/// the time until a new leader acknowledges a record. Restarts the killed broker before returning.
 pub(crate) fn once(
     running: &mut Running,
     target: &Target,

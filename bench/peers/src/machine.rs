@@ -1,4 +1,4 @@
-//! What the whole machine did meanwhile: pressure, and CPU that no process of ours used.
+//! Machine-wide CPU statistics: CPU pressure and CPU time used by other processes.
 
 use std::fs;
 use std::io;
@@ -6,25 +6,26 @@ use std::time::Instant;
 
 use usage::machine::Load;
 
-/// The machine's counters at one moment.
+/// A snapshot of the machine's counters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Machine {
     at: Instant,
     load: Load,
-    /// Ticks in which a CPU was busy, and in which it was taken from this virtual machine.
+    /// Ticks that CPUs were busy; `stolen` counts ticks taken by the hypervisor.
     busy: u64,
     stolen: u64,
-    /// Ticks of the kernel's own workers: they write the page cache back, for whoever filled it.
+    /// Ticks used by kernel worker threads, which write back the page cache on behalf of all
+    /// processes.
     workers: u64,
 }
 
-/// What happened between two moments.
+/// Machine activity between two snapshots.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Spell {
     pub(crate) seconds: f64,
-    /// The load average over a minute, in the end.
+    /// The one-minute load average at the end of the interval.
     pub(crate) load: f64,
-    /// Percent of the time in which somebody waited for a CPU; 0 where the kernel does not tell.
+    /// Percentage of time in which a task waited for a CPU, or 0 if the kernel does not report it.
     pub(crate) pressure: f64,
     /// CPU seconds.
     pub(crate) busy: f64,
@@ -38,7 +39,7 @@ impl Machine {
     /// Reads the counters.
     ///
     /// # Errors
-    /// `/proc` is not there.
+    /// Fails if `/proc` cannot be read.
     pub(crate) fn now() -> io::Result<Self> {
         let (busy, stolen) = busy(&fs::read_to_string("/proc/stat")?);
         Ok(Self { at: Instant::now(), load: Load::now(), busy, stolen, workers: workers()? })
@@ -71,7 +72,7 @@ fn busy(stat: &str) -> (u64, u64) {
 fn workers() -> io::Result<u64> {
     let mut ticks = 0;
     for entry in fs::read_dir("/proc")?.flatten() {
-        // Processes come and go.
+        // The process may have exited since the directory was listed.
         let Ok(stat) = fs::read_to_string(entry.path().join("stat")) else { continue };
         ticks += worker_ticks(&stat);
     }

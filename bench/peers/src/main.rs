@@ -1,6 +1,7 @@
-//! Corelog side by side with Apache Kafka: the same stock client drives both, in turn, in one run.
+//! Compares Corelog with Apache Kafka: the same standard client drives both alternately in one run.
 //!
-//! `ci/side-by-side` builds and starts this. Method and results are in `docs/performance.md`.
+//! `ci/side-by-side` builds and starts this binary. `docs/performance.md` has the method and the
+//! results.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command line tool")]
 
 mod client;
@@ -21,7 +22,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Why a comparison could not be made.
+/// An error that prevents a comparison.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeersError {
     #[error(transparent)]
@@ -32,7 +33,7 @@ pub(crate) enum PeersError {
     Client(String),
     #[error("{0}")]
     Plan(String),
-    #[error("a row cannot be read: {0}")]
+    #[error("cannot parse a result row: {0}")]
     Row(#[from] serde_json::Error),
 }
 
@@ -45,46 +46,47 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run workloads; all of them unless some are named.
+    /// Run the named workloads, or all workloads.
     Run(RunArguments),
-    /// What can be run.
+    /// List the workloads.
     List,
-    /// Print the table of a file of rows, or write it into a page between its markers.
+    /// Print a results file as a table, or write the table between the markers of a Markdown page.
     Render {
         rows: PathBuf,
         #[arg(long)]
         into: Option<PathBuf>,
     },
-    /// One client's job, as JSON; started by `run`.
+    /// Run one client job, given as JSON. Used internally by `run`.
     #[command(hide = true)]
     Client { job: String },
 }
 
-/// How to run.
+/// Options for `run`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArguments {
     /// Names or numbers of workloads.
     workloads: Vec<String>,
-    /// Longer runs, 8 pairs of most workloads: three hours and a half. Without it, less than an hour; clusters, NATS,
-    /// second opinions and the workloads from 16 on are left out unless they are named.
+    /// Run longer, with 8 pairs for most workloads (about 3.5 hours). The default mode takes under
+    /// an hour and skips clusters, NATS, Java cross-checks and workloads 16 and up unless they are
+    /// named.
     #[arg(long)]
     full: bool,
-    /// Pairs of each workload, instead of what the mode says.
+    /// Number of pairs per workload, overriding the mode's default.
     #[arg(long)]
     pairs: Option<usize>,
-    /// Makes every run this much longer or shorter.
+    /// Factor by which to scale the length of every run.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
-    /// Brokers and client on all CPUs, instead of the broker on one and the client on another.
+    /// Let brokers and client use all CPUs, instead of pinning each to its own CPU.
     #[arg(long)]
     whole_box: bool,
-    /// Judge pairs too during which the machine was busy with something else.
+    /// Include pairs that ran while the machine was busy with other work.
     #[arg(long)]
     keep_noisy: bool,
-    /// Go on with a run that was interrupted: workloads whose results are among the rows are not run again.
+    /// Resume an interrupted run, skipping workloads that already have results in the output file.
     #[arg(long)]
     resume: bool,
-    /// Where the rows go, as JSON lines; target/side-by-side/rows.jsonl if not said.
+    /// Output file for result rows, as JSON lines [default: target/side-by-side/rows.jsonl].
     #[arg(long)]
     out: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Clusters of three brokers, for what is replicated.
+//! Three-broker clusters for the replication workloads.
 
 use std::fs;
 use std::io;
@@ -12,19 +12,19 @@ use tests::seeded::Seeded;
 use crate::PeersError;
 use crate::system::{self, System};
 
-/// Brokers of a cluster, and copies of each partition.
+/// Number of brokers, which is also the replication factor.
 pub(crate) const COUNT: u16 = 3;
 
-/// Three brokers of one system and what belongs to them; killed when dropped.
+/// A three-broker cluster of one system. Its processes are killed on drop.
 pub(crate) enum Members {
-    /// With three coordinators.
+    /// Corelog, with three coordinators.
     Corelog(Cluster),
-    /// Each of them is a controller, too.
+    /// Kafka, with each node acting as both broker and controller.
     Kafka(Vec<(Plan, Option<Broker>)>),
 }
 
 impl Members {
-    /// Starts them over empty directories, and waits until they serve.
+    /// Starts the cluster in empty directories and waits until it is ready.
     pub(crate) fn start(system: System) -> Result<Self, PeersError> {
         let dir = system::scratch().join(format!("{}-cluster", system.name()));
         if dir.exists() {
@@ -63,7 +63,7 @@ impl Members {
         Ok(Self::Kafka(members))
     }
 
-    /// Where clients may begin.
+    /// The bootstrap servers.
     pub(crate) fn bootstrap(&self) -> String {
         match self {
             Self::Corelog(cluster) => cluster.bootstrap(),
@@ -74,7 +74,7 @@ impl Members {
         }
     }
 
-    /// Every process that runs.
+    /// The IDs of all running processes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         match self {
             Self::Corelog(cluster) => {
@@ -87,7 +87,7 @@ impl Members {
         }
     }
 
-    /// Ends a broker at once.
+    /// Kills a broker with SIGKILL.
     pub(crate) fn kill(&mut self, id: i32) -> Result<(), PeersError> {
         match self {
             Self::Corelog(cluster) => cluster.brokers[place(id)].kill()?,
@@ -96,7 +96,7 @@ impl Members {
         Ok(())
     }
 
-    /// Starts a broker again.
+    /// Restarts a killed broker.
     pub(crate) fn restart(&mut self, id: i32) -> Result<(), PeersError> {
         match self {
             Self::Corelog(cluster) => cluster.brokers[place(id)].start()?,
@@ -109,12 +109,12 @@ impl Members {
     }
 }
 
-/// Brokers are numbered from 1.
+/// Converts a broker ID, which starts at 1, to an index.
 fn place(id: i32) -> usize {
     (id - 1) as usize
 }
 
-/// Asks again and again until the answer is yes.
+/// Polls `is_so` until it returns true, for at most two minutes.
 pub(crate) fn await_that(
     what: &str,
     mut is_so: impl FnMut() -> Result<bool, PeersError>,
@@ -122,7 +122,7 @@ pub(crate) fn await_that(
     let deadline = Instant::now() + Duration::from_secs(120);
     while !is_so()? {
         if Instant::now() > deadline {
-            return Err(PeersError::Client(format!("in vain: {what}")));
+            return Err(PeersError::Client(format!("timed out waiting for: {what}")));
         }
         thread::sleep(Duration::from_millis(100));
     }

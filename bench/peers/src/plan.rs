@@ -1,4 +1,4 @@
-//! The workloads, what is measured of each, and what it must reach.
+//! The workloads, their metrics and their targets.
 
 use std::time::Duration;
 
@@ -23,51 +23,51 @@ use figure::{
     faster, floor, kafka, nats,
 };
 
-/// What a workload does to a broker.
+/// The load that a workload puts on a broker.
 #[derive(Debug, Clone)]
 pub(crate) enum Load {
     Produce(Produce),
-    /// Everything a topic in the caches holds, read by so many consumers.
+    /// Consumes a fully cached topic with the given number of consumers.
     Consume {
         consumers: i32,
     },
-    /// Records at a steady rate, from due until acknowledged and until consumed.
+    /// Produces at a fixed rate and measures acknowledgement and end-to-end latency.
     Latency(Steady),
-    /// So many records a second by `corelog bench produce`, from due until acknowledged.
+    /// Produces at a fixed rate with `corelog bench produce` and measures acknowledgement latency.
     Bench {
         rate: u64,
         linger_ms: u32,
     },
-    /// At a rate, and as fast as they are taken as well.
+    /// Produces at a fixed rate and, for comparison, at maximum speed.
     Paced(Produce),
-    /// The same load over many partitions, and for ours over 6 as well.
+    /// Produces to many partitions and, for Corelog only, also to 6 partitions for comparison.
     Partitions {
         partitions: i32,
         load: Produce,
     },
-    /// By Kafka's own tool.
+    /// Produces with `kafka-producer-perf-test`.
     Java(Produce),
-    /// A backlog that no cache holds, read while more arrives.
+    /// Consumes an uncached backlog while a producer keeps writing.
     Drain,
-    /// SIGKILL with many partitions, then the way back; and idling.
+    /// Kills a broker with many partitions, then measures recovery and idle cost.
     Recover,
-    /// SIGKILL of a leader, until another one acknowledges.
+    /// Kills a leader and measures the time until a new leader acknowledges a record.
     Failover,
-    /// By a program of ours in Java, for what librdkafka does not do.
+    /// Runs one of our Java programs, for features that librdkafka lacks.
     Program(Program),
-    /// Transactions of one record, one after the other.
+    /// Runs single-record transactions sequentially.
     Transactions,
-    /// By clients that come through TLS, log in, and may not do everything.
+    /// Runs clients with TLS, SASL and ACLs.
     Secured(Secured),
 }
 
 impl Load {
-    /// Whether a run's length is up to the broker.
+    /// Whether the load is unthrottled, so that the broker's speed determines the run's length.
     pub(crate) const fn is_as_fast_as_taken(&self) -> bool {
         matches!(self, Self::Produce(Produce { rate: 0, .. }))
     }
 
-    /// Whether its time counts rather than its cost.
+    /// Whether the load measures latency rather than CPU cost.
     const fn is_about_time(&self) -> bool {
         match self {
             Self::Latency(_) | Self::Bench { .. } | Self::Recover | Self::Failover => true,
@@ -78,15 +78,15 @@ impl Load {
     }
 }
 
-/// Records that come one after the other, as clocks or people make them.
+/// Records produced one at a time at a fixed rate.
 #[derive(Debug, Clone)]
 pub(crate) struct Steady {
-    /// Records a second.
+    /// Records per second.
     pub(crate) rate: u64,
     pub(crate) linger_ms: u32,
-    /// Requests under way on one connection; 0 is librdkafka's default.
+    /// Maximum in-flight requests per connection, or 0 for librdkafka's default.
     pub(crate) in_flight: u32,
-    /// Whether somebody reads them as they come.
+    /// Whether a consumer reads the records as they arrive.
     pub(crate) consumed: bool,
 }
 
@@ -100,38 +100,39 @@ pub(crate) struct Produce {
     pub(crate) acks: &'static str,
     pub(crate) producers: usize,
     pub(crate) keys: u64,
-    /// Bytes a second; 0 is as fast as they are taken.
+    /// Bytes per second, or 0 for unlimited.
     pub(crate) rate: u64,
     pub(crate) timed: bool,
     pub(crate) text: bool,
     pub(crate) codec: &'static str,
-    /// Requests under way on one connection; 0 is librdkafka's default.
+    /// Maximum in-flight requests per connection, or 0 for librdkafka's default.
     pub(crate) in_flight: u32,
 }
 
-/// How much of it.
+/// The number and length of a workload's runs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
     pub(crate) pairs: usize,
-    /// Bytes of record values in one run; for latency, seconds.
+    /// Bytes of record values per run, or seconds per run for latency workloads.
     pub(crate) amount: f64,
 }
 
-/// One row of the matrix.
+/// One workload of the benchmark matrix.
 #[derive(Debug, Clone)]
 pub(crate) struct Workload {
     pub(crate) number: u8,
     pub(crate) name: &'static str,
     pub(crate) text: &'static str,
     pub(crate) load: Load,
-    /// Kafka's topic has `flush.messages=1`: on disk before the acknowledgement on both sides.
+    /// Whether Kafka's topic has `flush.messages=1`, so that both systems sync before
+    /// acknowledging.
     pub(crate) flush: bool,
-    /// Three brokers with three copies of everything, instead of one.
+    /// Whether to use three brokers with replication factor 3 instead of one broker.
     pub(crate) clustered: bool,
     pub(crate) figures: Vec<Figure>,
     pub(crate) short: Size,
     pub(crate) full: Size,
-    /// Left out of the short mode.
+    /// Whether the short mode skips this workload.
     pub(crate) full_only: bool,
 }
 
@@ -140,7 +141,7 @@ impl Workload {
         if full { self.full } else { self.short }
     }
 
-    /// Who takes part, Corelog last.
+    /// The systems that run this workload, with Corelog last.
     pub(crate) fn systems(&self) -> Vec<System> {
         let both = |figure: &Figure| [figure.against.system(), Some(figure.ours)];
         let mut found: Vec<System> = self.figures.iter().flat_map(both).flatten().collect();
@@ -149,12 +150,13 @@ impl Workload {
         found
     }
 
-    /// Whether broker and client have a CPU each. Where time counts, or a whole cluster runs, all may use all.
+    /// Whether the broker and the client are each pinned to one CPU. Latency and cluster workloads
+    /// use all CPUs.
     pub(crate) const fn is_pinned(&self) -> bool {
         !self.clustered && !self.load.is_about_time()
     }
 
-    /// What an acknowledgement means: ours, then the other side's.
+    /// Describes what an acknowledgement guarantees: Corelog first, then the other system.
     pub(crate) fn durability(&self, against: Against) -> &'static str {
         if self.flush && against != Against::Nats {
             "synced / synced"
@@ -166,7 +168,7 @@ impl Workload {
 
 const GB: f64 = 1e9;
 
-/// What most workloads vary.
+/// The base produce load from which most workloads are derived.
 pub(crate) const BULK: Produce = Produce {
     partitions: 6,
     record_bytes: 1_024,
@@ -189,7 +191,7 @@ const SINGLE: Produce = Produce { batch_bytes: 1, linger_ms: 0, ..BULK };
 const KEYED: Produce =
     Produce { partitions: 100, producers: 50, keys: 10_000, timed: true, ..DEFAULT };
 
-/// Sizes of the short and of the full mode.
+/// Returns the sizes for the short mode and the full mode.
 fn sizes(pairs: usize, short: f64, full: f64) -> (Size, Size) {
     (Size { pairs, amount: short }, Size { pairs: pairs.max(8), amount: full })
 }
@@ -216,7 +218,7 @@ fn produce(
     }
 }
 
-/// Every workload, in the order in which they are run.
+/// All workloads, in execution order.
 pub(crate) fn workloads() -> Vec<Workload> {
     let kafka = [bytes_and_requests(), durable(), many(), reading(), waiting(), replicated()];
     let doors = [transactions::workloads(), queues::workloads(), security::workloads()];
@@ -224,7 +226,7 @@ pub(crate) fn workloads() -> Vec<Workload> {
     [kafka.concat(), doors.concat(), ours.concat()].concat()
 }
 
-/// Workloads that producers alone make, Kafka acknowledging from the page cache.
+/// Produce-only workloads in which Kafka acknowledges from the page cache.
 fn bytes_and_requests() -> Vec<Workload> {
     vec![
         produce(
@@ -302,7 +304,7 @@ fn bytes_and_requests() -> Vec<Workload> {
     ]
 }
 
-/// On disk before the acknowledgement on both sides.
+/// Workloads in which both systems sync before acknowledging.
 fn durable() -> Vec<Workload> {
     vec![
         Workload {
@@ -342,7 +344,7 @@ fn durable() -> Vec<Workload> {
     ]
 }
 
-/// Many producers, many partitions.
+/// Workloads with many producers or many partitions.
 fn many() -> Vec<Workload> {
     const SOME_SECONDS: (Size, Size) =
         (Size { pairs: 3, amount: 0.6 * GB }, Size { pairs: 3, amount: 2.4 * GB });
@@ -384,7 +386,7 @@ fn many() -> Vec<Workload> {
             false,
         ),
         Workload {
-            // Kafka takes a minute to make as many, and another to remove them.
+            // Kafka needs a minute to create this many partitions and another to delete them.
             full: Size { pairs: 3, amount: 0.6 * GB },
             ..partitions(
                 "partitions-10k",
@@ -485,7 +487,7 @@ fn waiting() -> Vec<Workload> {
     ]
 }
 
-/// Three copies of everything.
+/// Workloads with replication factor 3.
 fn replicated() -> Vec<Workload> {
     let replicated = |name, text, load, sizes, figures| Workload {
         clustered: true,
@@ -524,10 +526,10 @@ fn replicated() -> Vec<Workload> {
     ]
 }
 
-/// How long records flow before they count.
+/// How long latency workloads run before measurement starts.
 pub(crate) const LATENCY_WARM_UP: Duration = Duration::from_secs(3);
 
-/// The workloads that these names or numbers mean; all that the mode has when there are none.
+/// Selects workloads by name or number. With no names, returns all workloads of the mode.
 pub(crate) fn chosen(names: &[String], full: bool) -> Result<Vec<Workload>, String> {
     let all = workloads();
     if names.is_empty() {
@@ -537,7 +539,7 @@ pub(crate) fn chosen(names: &[String], full: bool) -> Result<Vec<Workload>, Stri
         workload.name == name || workload.number.to_string() == *name
     };
     if let Some(unknown) = names.iter().find(|name| !all.iter().any(|one| is(one, name))) {
-        return Err(format!("no workload is called {unknown}; see `list`"));
+        return Err(format!("unknown workload {unknown}; see `list`"));
     }
     Ok(all.into_iter().filter(|one| names.iter().any(|name| is(one, name))).collect())
 }

@@ -1,5 +1,5 @@
-//! Workload 14: SIGKILL with thousands of partitions, the way back to the first acknowledgement, and
-//! what an idle broker with as many partitions costs.
+//! Workload 14: kills a broker with thousands of partitions, then measures the time to the first
+//! acknowledgement and the idle cost.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,12 +20,12 @@ use crate::system::{self, Running, System};
 use crate::{PeersError, RunArguments, render};
 
 const PARTITIONS: i32 = 5_000;
-/// Kafka maps two indexes of 10 MiB for each partition. Where the kernel reads ahead by megabytes, that alone
-/// would take minutes; indexes of this size are large enough.
+/// Kafka maps two 10 MiB indexes per partition. With multi-megabyte kernel read-ahead that alone
+/// would take minutes, and this smaller size is sufficient.
 const SMALL_INDEXES: &str = "log.index.size.max.bytes=65536\n";
-/// Longer than any broker may take.
+/// Timeout for recovery; longer than any broker should need.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Until the machine has forgotten the start, and then as long as it is watched.
+/// Time for startup activity to subside. Idle usage is then measured for `WATCH`.
 const SETTLE: Duration = Duration::from_secs(5);
 const WATCH: Duration = Duration::from_secs(10);
 
@@ -35,7 +35,7 @@ pub(crate) fn run(
     arguments: &RunArguments,
     keep: &mut impl FnMut(Row) -> Result<(), PeersError>,
 ) -> Result<(), PeersError> {
-    // Others that idle meanwhile would be counted as somebody else's load.
+    // Other idle brokers would be counted as outside load.
     session.stop_all();
     let size = workload.size(arguments.full);
     let wanted = arguments.pairs.unwrap_or(size.pairs);
@@ -78,7 +78,8 @@ fn once(
         topic: "kept".into(),
         partitions: PARTITIONS,
     };
-    // Each partition's records as one batch or two: a client with thousands of partitions is slow by the batch.
+    // Write each partition's records in one or two batches: with thousands of partitions the
+    // client's per-batch cost is high.
     let share = (bytes / f64::from(PARTITIONS)) as usize;
     let batch_bytes = share.clamp(16_384, 1_000_000);
     let load = Produce { batch_bytes, linger_ms: 100, ..plan::BULK };
@@ -119,7 +120,8 @@ fn once(
     Ok(figures)
 }
 
-/// A producer that knocks often enough not to be what is measured.
+/// Creates a producer with very short backoffs, so that its retry delay does not dominate the
+/// measurement.
 pub(crate) fn restless(target: &Target) -> Result<BaseProducer, PeersError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", &target.bootstrap).set("broker.address.family", "v4");
@@ -131,7 +133,7 @@ pub(crate) fn restless(target: &Target) -> Result<BaseProducer, PeersError> {
     Ok(config.create()?)
 }
 
-/// Sends one record until it is acknowledged; gives when.
+/// Sends one record and returns the time at which it was acknowledged.
 pub(crate) fn acknowledged(
     producer: &BaseProducer,
     target: &Target,

@@ -1,4 +1,4 @@
-//! From runs to results, and from results to the table.
+//! Aggregates runs into results and renders the results as a table.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,14 +10,14 @@ use crate::row::{ResultRow, Row, RunRow, Setting};
 use crate::stats::{self, Summary, Verdict};
 use crate::system::System;
 
-/// Between these lines of a page stands the table.
+/// The markers that enclose the table in a Markdown page.
 const BEGIN: &str = "<!-- side-by-side: begin -->";
 const END: &str = "<!-- side-by-side: end -->";
 
-/// From this share of the box on, a rate is the client's rather than the broker's.
+/// The client's share of total CPU at or above which throughput is considered client-bound.
 const CLIENT_BOUND: f64 = 0.45;
 
-/// The pairs whose two halves met the same quiet machine.
+/// Returns the pairs in which both runs had a similarly quiet machine.
 pub(crate) fn kept_pairs(runs: &[RunRow]) -> Vec<usize> {
     pairs(runs)
         .filter(|(_, ours, theirs)| {
@@ -28,7 +28,8 @@ pub(crate) fn kept_pairs(runs: &[RunRow]) -> Vec<usize> {
         .collect()
 }
 
-/// Every pair that has both halves: Corelog, and whom the workload is about; itself, if it is about nobody else.
+/// All complete pairs: a Corelog run and a run of the workload's main baseline, or Corelog itself
+/// if there is none.
 fn pairs(runs: &[RunRow]) -> impl Iterator<Item = (usize, &RunRow, &RunRow)> {
     let aside = [System::Corelog, System::Floor, System::Nats, System::Device];
     let other = runs.iter().map(|run| run.system).filter(|system| !aside.contains(system)).min();
@@ -38,12 +39,12 @@ fn pairs(runs: &[RunRow]) -> impl Iterator<Item = (usize, &RunRow, &RunRow)> {
     (0..count).filter_map(move |pair| Some((pair, of(pair, System::Corelog)?, of(pair, other)?)))
 }
 
-/// The result of every figure of a workload that its runs tell of.
+/// Computes a result for every metric of the workload that the runs contain.
 pub(crate) fn results(workload: &Workload, runs: &[RunRow], keep_noisy: bool) -> Vec<ResultRow> {
     let all: Vec<usize> = pairs(runs).map(|(pair, _, _)| pair).collect();
     let mut kept = kept_pairs(runs);
     let discarded = all.len() - kept.len();
-    // Nothing but noise: better told and marked than withheld.
+    // If all pairs are noisy, report them with a mark instead of reporting nothing.
     let noisy = discarded > 0 && (keep_noisy || kept.is_empty());
     if noisy {
         kept = all;
@@ -98,7 +99,7 @@ fn result(workload: &Workload, figure: &Figure, runs: &[&RunRow]) -> Option<Resu
     })
 }
 
-/// A figure of every run of a system, by pair.
+/// One metric from every run of a system, keyed by pair.
 fn values(runs: &[&RunRow], system: System, key: &str) -> BTreeMap<usize, f64> {
     runs.iter()
         .filter(|run| run.system == system)
@@ -110,7 +111,7 @@ fn list(runs: &[&RunRow], system: System, key: &str) -> Vec<f64> {
     values(runs, system, key).into_values().collect()
 }
 
-/// Ratios of runs of the same system right after each other: A B B A has one in its middle.
+/// Ratios between consecutive runs of the same system, such as the B B in A B B A.
 fn neighbours(runs: &[&RunRow], key: &str) -> Vec<f64> {
     let ratio = |pair: &[&RunRow]| {
         let [first, second] = pair else { return None };
@@ -122,12 +123,12 @@ fn neighbours(runs: &[&RunRow], key: &str) -> Vec<f64> {
     runs.windows(2).filter_map(ratio).collect()
 }
 
-/// The whole table, in Markdown.
+/// Renders all rows as a Markdown table.
 pub(crate) fn table(rows: &[Row]) -> String {
     let mut text: String = settings(rows).iter().map(heading).collect();
     text.push_str(
         "| # | workload | figure | Corelog | other side | ratio (interval) | pairs | A/A | at most \
-         / least | verdict | client CPU | written per byte | load | acknowledged when |\n\
+         / least | status | client CPU | written per byte | load | acknowledged when |\n\
          |---|---|---|---|---|---|---|---|---|---|---|---|---|---|\n",
     );
     let mut in_order: Vec<&Row> = rows.iter().collect();
@@ -160,7 +161,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
     text
 }
 
-/// What was run where. Settings that differ in nothing but the revision are one with several.
+/// The run environments. Entries that differ only in revision are merged.
 fn settings(rows: &[Row]) -> Vec<Setting> {
     let mut found: Vec<Setting> = Vec::new();
     for row in rows {
@@ -178,7 +179,7 @@ fn settings(rows: &[Row]) -> Vec<Setting> {
 
 fn heading(setting: &Setting) -> String {
     let pinned = if setting.pinned {
-        "Broker on one CPU, client on another (clusters, and where time counts: all on all CPUs)"
+        "Broker on one CPU, client on another (cluster and latency workloads use all CPUs)"
     } else {
         "Brokers and client on all CPUs"
     };
@@ -255,7 +256,7 @@ fn result_line(result: &ResultRow) -> String {
     )
 }
 
-/// Three significant digits.
+/// Formats a number with three significant digits.
 pub(crate) fn number(value: f64) -> String {
     let size = value.abs();
     if size >= 100.0 {
@@ -269,7 +270,7 @@ pub(crate) fn number(value: f64) -> String {
     }
 }
 
-/// Puts the table between the markers of a page.
+/// Replaces the text between the page's markers with the table.
 pub(crate) fn write_into(page: &Path, table: &str) -> Result<(), PeersError> {
     let text = fs::read_to_string(page)?;
     fs::write(page, between_markers(&text, table)?)?;

@@ -1,4 +1,4 @@
-//! Rows: what is kept of a comparison, as JSON lines.
+//! The results file: one JSON row per line.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,21 +12,21 @@ use crate::plan::Against;
 use crate::stats::Summary;
 use crate::system::System;
 
-/// One line of the file.
+/// One line of the results file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "row", rename_all = "kebab-case")]
 pub(crate) enum Row {
     Setting(Setting),
     Run(RunRow),
     Result(ResultRow),
-    /// A workload that could not be run to its end, and why.
+    /// A workload that failed, with the reason.
     Failure {
         workload: String,
         why: String,
     },
 }
 
-/// Where and how; before the rows that were made there.
+/// The environment and mode of the rows that follow.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Setting {
     pub(crate) mode: String,
@@ -46,37 +46,39 @@ pub(crate) struct RunRow {
     pub(crate) workload: String,
     pub(crate) system: System,
     pub(crate) pair: usize,
-    /// The place in the whole sequence of the workload.
+    /// The position of this run among all runs of the workload.
     pub(crate) turn: usize,
     pub(crate) figures: BTreeMap<String, f64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) histograms: BTreeMap<String, String>,
 }
 
-/// One figure of a workload over all its pairs.
+/// One metric of a workload, aggregated over all pairs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ResultRow {
     pub(crate) number: u8,
     pub(crate) workload: String,
-    /// What was measured, in words.
+    /// Description of the metric.
     pub(crate) figure: String,
     pub(crate) against: Against,
     pub(crate) ours: f64,
-    /// The other side's median; none for an absolute figure.
+    /// The baseline's median, or `None` for an absolute metric.
     pub(crate) theirs: Option<f64>,
     pub(crate) summary: Summary,
-    /// Ratios of neighbouring runs of the same system: what differs when nothing differs.
+    /// Ratios between consecutive runs of the same system (an A/A test), which show the noise
+    /// level.
     pub(crate) control: Option<Summary>,
     pub(crate) discarded: usize,
-    /// Whether discarded pairs were judged all the same.
+    /// Whether noisy pairs were included in the result.
     pub(crate) noisy: bool,
     pub(crate) limit: Option<f64>,
     pub(crate) stretch: Option<f64>,
     pub(crate) more_is_better: bool,
     pub(crate) verdict: String,
-    /// What an acknowledgement meant: ours, theirs.
+    /// What an acknowledgement guaranteed: Corelog first, then the baseline.
     pub(crate) durability: String,
-    /// Medians over our runs and theirs: load, CPU share of the client, bytes written per byte.
+    /// Median load average. The following fields are also medians: the client's CPU share and bytes
+    /// written per byte produced.
     pub(crate) load: f64,
     pub(crate) client_share: f64,
     pub(crate) written: f64,
@@ -89,7 +91,7 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    /// Begins a file with these rows. What stood there before is replaced by all of them or not at all.
+    /// Atomically replaces the file with `rows` and opens it for appending.
     pub(crate) fn begin(path: &Path, rows: &[Row]) -> Result<Self, PeersError> {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
@@ -109,12 +111,12 @@ impl Rows {
     }
 }
 
-/// Whether a workload came to its results.
+/// Whether `rows` contain results for the workload.
 pub(crate) fn has_results(rows: &[Row], workload: &str) -> bool {
     rows.iter().any(|row| matches!(row, Row::Result(result) if result.workload == workload))
 }
 
-/// What an interrupted comparison leaves to build on: workloads that came to their results.
+/// The rows to keep when resuming: those of workloads that produced results.
 pub(crate) fn finished(rows: &[Row]) -> Vec<Row> {
     let is_kept = |row: &&Row| match row {
         Row::Setting(_) | Row::Result(_) => true,
@@ -124,7 +126,7 @@ pub(crate) fn finished(rows: &[Row]) -> Vec<Row> {
     rows.iter().filter(is_kept).cloned().collect()
 }
 
-/// Reads a file of rows.
+/// Reads a results file.
 pub(crate) fn read(path: &Path) -> Result<Vec<Row>, PeersError> {
     let text = fs::read_to_string(path)?;
     text.lines().map(|line| serde_json::from_str(line).map_err(PeersError::from)).collect()

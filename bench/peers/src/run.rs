@@ -1,4 +1,5 @@
-//! Running workloads: A B B A, a fresh topic and a fresh client each time, everything noted.
+//! Runs workloads in A B B A order, with a fresh topic and client for each run, and records every
+//! run.
 #![expect(clippy::print_stdout, reason = "this is a command line tool")]
 
 use std::collections::BTreeMap;
@@ -22,44 +23,46 @@ mod stage;
 
 use stage::Stage;
 
-/// Before a run, to see whether the machine is busy without us.
+/// How long to sample the machine before a run, to detect outside load.
 const LOOK: Duration = Duration::from_millis(500);
-/// Between the last acknowledgement and the look at what was used: what is written behind the
-/// acknowledgement belongs to the run.
+/// Delay between the last acknowledgement and reading resource usage, so that deferred writes are
+/// charged to the run.
 const REST: Duration = Duration::from_secs(1);
 
-/// What a run of the short mode may take, in seconds, where records go as fast as they are taken.
+/// Target duration in seconds of an unthrottled run in the short mode.
 const SHORT_RUN: f64 = 4.0;
 
-/// Records of 1 KiB before anything counts. A JVM is not itself before it has seen this many.
+/// Number of 1 KiB warm-up records that a JVM needs to reach steady-state performance.
 const JVM_RECORDS: u64 = 2_000_000;
-/// And a broker with a cache of its own not before it has filled it: memory costs its pages once.
+/// Number of warm-up records that fill a broker's own cache, so that first-touch page faults are
+/// not measured.
 const MEMORY_RECORDS: u64 = 1_200_000;
 
-/// Figures and histograms of a run.
+/// The metrics and histograms of a run.
 type Measured = (BTreeMap<String, f64>, BTreeMap<String, String>);
 
-/// What stays the same over all workloads.
+/// State shared by all workloads.
 pub(crate) struct Session {
     running: BTreeMap<System, Running>,
-    /// Whether everybody may use every CPU, whatever the workload.
+    /// Whether pinning is disabled for all workloads.
     whole_box: bool,
-    /// The CPUs of what runs now.
+    /// The CPUs that the client and the running brokers are pinned to.
     client_cpu: Option<usize>,
     broker_cpu: Option<usize>,
-    /// Whether what runs are clusters.
+    /// Whether the running systems are clusters.
     clustered: bool,
-    /// Whether they want TLS and logins, and how one comes in.
+    /// Whether the running systems use TLS and SASL.
     secured: bool,
     doors: BTreeMap<System, Doors>,
     scale: f64,
     topics: usize,
 }
 
-/// Runs what was asked for and prints the table.
+/// Runs the selected workloads and prints the table.
 ///
 /// # Errors
-/// Something needed is missing. A workload that fails is a row; the others go on.
+/// Fails if a prerequisite is missing. A failed workload is recorded as a row and does not stop the
+/// others.
 pub(crate) fn all(arguments: &RunArguments) -> Result<(), PeersError> {
     let mut workloads =
         plan::chosen(&arguments.workloads, arguments.full).map_err(PeersError::Plan)?;
@@ -109,7 +112,7 @@ pub(crate) fn all(arguments: &RunArguments) -> Result<(), PeersError> {
         if let Err(error) = done {
             println!("   failed: {error}");
             keep(Row::Failure { workload: workload.name.into(), why: error.to_string() })?;
-            // Whoever failed may be in no state to go on.
+            // The failed system may be unusable, so restart everything.
             session.running.clear();
         }
     }
@@ -149,7 +152,7 @@ fn setting(arguments: &RunArguments) -> Setting {
     }
 }
 
-/// One run, for whoever watches.
+/// Formats the progress line for one run.
 fn line(workload: &Workload, run: &RunRow) -> String {
     let mut text = format!("   pair {} {:<8}", run.pair, run.system.name());
     let mut shown: Vec<&str> = Vec::new();
@@ -171,12 +174,13 @@ fn line(workload: &Workload, run: &RunRow) -> String {
     text
 }
 
-/// How much everybody is given when `amount` takes the slowest so many seconds: the short mode stays short on a slow machine.
+/// Scales `amount` down if the slowest system needs `seconds` for it, so that the short mode stays
+/// short on a slow machine.
 fn shortened(amount: f64, seconds: f64) -> f64 {
     amount * (SHORT_RUN / seconds).min(1.0)
 }
 
-/// All pairs of one workload.
+/// Runs all pairs of one workload.
 fn pairs(
     session: &mut Session,
     workload: &Workload,
@@ -186,13 +190,13 @@ fn pairs(
     let (mut systems, missing): (Vec<System>, Vec<System>) =
         workload.systems().into_iter().partition(|system| system.is_here());
     for system in missing {
-        println!("   without {}, which is not here; see ci/side-by-side", system.name());
+        println!("   skipping {}, which is not available; see ci/side-by-side", system.name());
     }
     let size = workload.size(arguments.full);
     let wanted = arguments.pairs.unwrap_or(size.pairs);
     let amount = size.amount * session.scale;
     let mut stage = Stage::new(session, workload, amount);
-    // Once for nothing, so that both are at home in this workload.
+    // One unmeasured run per system, to warm up for this workload.
     let mut half: f64 = 0.0;
     for system in &systems {
         stage.prepare(*system)?;
@@ -206,7 +210,7 @@ fn pairs(
     }
     let mut runs: Vec<RunRow> = Vec::new();
     let mut turn = 0;
-    // Pairs that say nothing are made up for, within reason.
+    // Replace discarded pairs with up to 50% extra pairs.
     for pair in 0..wanted + wanted / 2 {
         for system in &systems {
             let (figures, histograms) = stage.measure(*system)?;
@@ -237,7 +241,7 @@ fn pairs(
     Ok(())
 }
 
-/// The client's side of a produce load, over so many bytes.
+/// Builds the client job that produces `bytes` bytes with the given load.
 pub(crate) fn produce_job(target: &Target, load: &Produce, bytes: f64) -> ProduceJob {
     ProduceJob {
         target: target.clone(),
@@ -254,7 +258,7 @@ pub(crate) fn produce_job(target: &Target, load: &Produce, bytes: f64) -> Produc
 }
 
 impl Session {
-    /// Starts a system and warms it up, unless it runs.
+    /// Starts and warms up a system, unless it is already running.
     fn start(&mut self, system: System) -> Result<(), PeersError> {
         if self.running.contains_key(&system) {
             return Ok(());
@@ -284,15 +288,16 @@ impl Session {
 
     fn get_mut(&mut self, system: System) -> Result<&mut Running, PeersError> {
         let running = self.running.get_mut(&system);
-        running.ok_or_else(|| PeersError::Client(format!("{} does not run", system.name())))
+        running.ok_or_else(|| PeersError::Client(format!("{} is not running", system.name())))
     }
 
     fn get(&self, system: System) -> Result<&Running, PeersError> {
         let running = self.running.get(&system);
-        running.ok_or_else(|| PeersError::Client(format!("{} does not run", system.name())))
+        running.ok_or_else(|| PeersError::Client(format!("{} is not running", system.name())))
     }
 
-    /// Ends what runs in another way than the workload wants: alone or as clusters, pinned or not, open or secured.
+    /// Stops the running systems if the workload needs a different setup (clustering, pinning or
+    /// security).
     fn make_room(&mut self, workload: &Workload) {
         let pinned = !self.whole_box && workload.is_pinned();
         let cpus = if pinned { (Some(0), Some(1)) } else { (None, None) };
@@ -309,12 +314,12 @@ impl Session {
         self.broker_cpu
     }
 
-    /// Ends every system.
+    /// Stops all systems.
     pub(crate) fn stop_all(&mut self) {
         self.running.clear();
     }
 
-    /// A fresh topic.
+    /// Creates a fresh topic.
     fn target(
         &mut self,
         system: System,
@@ -328,7 +333,7 @@ impl Session {
         Ok(running.target(&topic, partitions))
     }
 
-    /// Produces without a look at the cost.
+    /// Produces without measuring resource usage.
     pub(crate) fn produce(
         &self,
         system: System,
@@ -340,7 +345,7 @@ impl Session {
         self.client(system, &Job::Produce(produce_job(target, &load, bytes)))
     }
 
-    /// Runs a client and gives what it and the broker used.
+    /// Runs a client job and returns the resource usage of the client and the broker.
     fn measure(&self, system: System, job: &Job) -> Result<Measured, PeersError> {
         let pids = self.get(system)?.pids();
         sync()?;
@@ -360,7 +365,7 @@ impl Session {
         Ok((figures, outcome.histograms))
     }
 
-    /// Starts a client process and waits for what it has to say.
+    /// Runs a job in a client process and returns its outcome.
     fn client(&self, system: System, job: &Job) -> Result<Outcome, PeersError> {
         let job = match system {
             System::Nats => Job::Nats(Box::new(job.clone())),
@@ -383,13 +388,13 @@ impl Session {
         command.arg("client").arg(serde_json::to_string(&job)?);
         let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
         if !output.status.success() {
-            return Err(PeersError::Client(format!("the client ended with {}", output.status)));
+            return Err(PeersError::Client(format!("the client process failed with {}", output.status)));
         }
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 }
 
-/// What the client saw and what the broker used, by name.
+/// Derives named metrics from the client's outcome and the broker's resource usage.
 fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f64> {
     let mut figures = outcome.figures.clone();
     let of = |name: &str| outcome.figures.get(name).copied().unwrap_or(0.0);
@@ -415,7 +420,7 @@ fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f
     set("switches_per_1000", switches / (records / 1e3));
     set("peak_mib", used.peak_resident_bytes as f64 / f64::from(1 << 20));
     set("client_cpu_s_per_gb", client / (bytes / 1e9));
-    // Of the whole box, as the rule for client-bound figures has it.
+    // Relative to all CPUs, as the client-bound threshold expects.
     set("client_share", client / (spell.seconds * cpus));
     set("outside_percent", 100.0 * outside.max(0.0) / (spell.seconds * cpus));
     set("pressure_during", spell.pressure);
@@ -430,20 +435,20 @@ fn figures(outcome: &Outcome, used: &Usage, spell: &Spell) -> BTreeMap<String, f
     figures
 }
 
-/// Rests, and gives what the machine did meanwhile that was none of our doing.
+/// Sleeps for `time` and returns the machine's background activity during that time.
 fn rest(time: Duration) -> Result<Spell, PeersError> {
     let before = Machine::now()?;
     thread::sleep(time);
     Ok(Machine::now()?.since(&before))
 }
 
-/// Writes every dirty page back, so that the next run does not pay for this one.
+/// Flushes all dirty pages so that their writeback is not charged to the next run.
 pub(crate) fn sync() -> Result<(), PeersError> {
     let status = Command::new("sync").status()?;
     if status.success() { Ok(()) } else { Err(PeersError::Client("sync failed".into())) }
 }
 
-/// Lets the page cache go, so that reads come from the disk. Needs root.
+/// Drops the page cache so that reads go to disk. Requires root.
 fn forget_page_cache() -> Result<(), PeersError> {
     sync()?;
     fs::write("/proc/sys/vm/drop_caches", "1").map_err(|error| {

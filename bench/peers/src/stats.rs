@@ -1,36 +1,36 @@
-//! What pairs of runs say: ratios, their median and its interval, and which pairs say nothing.
+//! Statistics for paired runs: median ratios, confidence intervals and rejection of noisy pairs.
 //!
-//! On a shared machine absolute figures drift by a factor of two within an hour; two runs next to
-//! each other drift together. So a figure is the median of the ratios of neighbouring runs.
+//! On a shared machine absolute values drift by a factor of two within an hour, but adjacent runs
+//! drift together. Each metric is therefore the median of the ratios between adjacent runs.
 
 use serde::{Deserialize, Serialize};
 
-/// A pair in which the machine was this busy, beside us, says nothing: percent of time in which
-/// somebody waited for a CPU.
+/// Maximum outside CPU pressure for a valid pair, as the percentage of time in which a task waited
+/// for a CPU.
 const PRESSURE_MAX: f64 = 60.0;
 
-/// Nor does one in which it was so much busier during one half than during the other.
+/// Maximum difference in CPU pressure between the two runs of a valid pair.
 const PRESSURE_GAP_MAX: f64 = 20.0;
 
-/// The interval is made to hold the true median at least this often.
+/// Target confidence level for the median's interval.
 const COVERAGE_WANTED: f64 = 0.9;
 
-/// A median of ratios and how far it can be trusted.
+/// A median with its confidence interval.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) pairs: usize,
     pub(crate) median: f64,
     pub(crate) low: f64,
     pub(crate) high: f64,
-    /// How often an interval made like this one holds the true median.
+    /// The confidence level: the probability that such an interval contains the true median.
     pub(crate) coverage: f64,
 }
 
 impl Summary {
-    /// Of the given values; none of no values, or of values that are not finite.
+    /// Summarizes `values`. Returns `None` if there are none or any is not finite.
     ///
-    /// The interval lies between order statistics: of 8 values, between the second lowest and the
-    /// second highest. Nothing is assumed of the distribution.
+    /// The interval is distribution-free and lies between order statistics: for 8 values, between
+    /// the second lowest and the second highest.
     pub(crate) fn of(values: &[f64]) -> Option<Self> {
         if values.is_empty() || values.iter().any(|value| !value.is_finite()) {
             return None;
@@ -49,7 +49,7 @@ impl Summary {
     }
 }
 
-/// Of sorted values, at least one.
+/// The median of a sorted, non-empty slice.
 fn median(sorted: &[f64]) -> f64 {
     let middle = sorted.len() / 2;
     if sorted.len().is_multiple_of(2) {
@@ -59,7 +59,7 @@ fn median(sorted: &[f64]) -> f64 {
     }
 }
 
-/// How many values to leave out at each end, and the coverage that is left.
+/// Returns how many values to exclude at each end and the resulting confidence level.
 fn interval(count: usize) -> (usize, f64) {
     let mut best = (0, coverage(count, 0));
     for outer in 1..count.div_ceil(2) {
@@ -72,8 +72,8 @@ fn interval(count: usize) -> (usize, f64) {
     best
 }
 
-/// The chance that the median lies between the order statistics `outer` from each end: each value is
-/// below it with chance one half.
+/// The probability that the median lies between the order statistics `outer` positions from each
+/// end. Each value is below the median with probability 1/2.
 fn coverage(count: usize, outer: usize) -> f64 {
     let mut chance = 0.5_f64.powi(i32::try_from(count).unwrap_or(i32::MAX));
     let mut tail = 0.0;
@@ -84,16 +84,16 @@ fn coverage(count: usize, outer: usize) -> f64 {
     (1.0 - 2.0 * tail).max(0.0)
 }
 
-/// Why a pair is left out.
+/// The reason that a pair is discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Discard {
-    /// Somebody else kept the machine busy.
+    /// Other processes kept the machine busy.
     Busy,
-    /// Its two halves did not see the same machine.
+    /// The outside load differed too much between the two runs.
     Uneven,
 }
 
-/// Judges a pair by the pressure, in percent, that either half met.
+/// Decides whether to discard a pair, given the CPU pressure in percent for each run.
 pub(crate) fn discard(pressure: f64, other_pressure: f64) -> Option<Discard> {
     if pressure.max(other_pressure) > PRESSURE_MAX {
         Some(Discard::Busy)
@@ -104,18 +104,18 @@ pub(crate) fn discard(pressure: f64, other_pressure: f64) -> Option<Discard> {
     }
 }
 
-/// What a target and a summary come to.
+/// Whether a result meets its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The whole interval is on the right side.
+    /// The whole confidence interval meets the target.
     Met,
-    /// The median is, the interval is not.
+    /// The median meets the target, but part of the interval does not.
     Barely,
     Missed,
 }
 
 impl Verdict {
-    /// Whether the summary is at most `limit`; at least, when `more_is_better`.
+    /// Compares `summary` with `limit`, an upper bound unless `more_is_better` is set.
     pub(crate) fn of(summary: &Summary, limit: f64, more_is_better: bool) -> Self {
         let (worst, median, limit) = if more_is_better {
             (-summary.low, -summary.median, -limit)

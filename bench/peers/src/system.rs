@@ -1,4 +1,4 @@
-//! The systems that are compared: started, given topics, asked what they used, stopped.
+//! Starts and stops the systems under comparison and manages their topics.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader};
@@ -23,23 +23,23 @@ use crate::PeersError;
 use crate::client::{self, Target};
 use crate::members::{self, Members, await_that};
 
-/// Who is driven.
+/// A system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum System {
-    /// Ours.
+    /// Corelog with default settings.
     Corelog,
-    /// Apache Kafka. Where a workload says so, its topic has `flush.messages=1`.
+    /// Apache Kafka. Some workloads set `flush.messages=1` on its topic.
     Kafka,
-    /// The floor program in its durable mode.
+    /// The `floor` baseline server in durable mode.
     Floor,
-    /// NATS JetStream with streams in files; it acknowledges before the disk has them.
+    /// NATS JetStream with file-backed streams. It acknowledges before syncing.
     Nats,
-    /// Ours, by epoll instead of `io_uring`.
+    /// Corelog using epoll instead of `io_uring`.
     Epoll,
-    /// The program that `BEFORE_BIN` names: ours, of some time ago.
+    /// An older Corelog binary, given by `BEFORE_BIN`.
     Before,
-    /// No broker: the disk alone, written to as a broker with one record at a time would.
+    /// The raw disk, written the way a broker would write one record at a time.
     Device,
 }
 
@@ -56,7 +56,7 @@ impl System {
         }
     }
 
-    /// Whether it can take part here.
+    /// Whether the system is available on this machine.
     pub(crate) fn is_here(self) -> bool {
         match self {
             Self::Nats => has_nats(),
@@ -66,19 +66,19 @@ impl System {
     }
 }
 
-/// Names the older program.
+/// The environment variable that holds the path of the older binary.
 const BEFORE_BIN: &str = "BEFORE_BIN";
 
-/// Settings that Kafka has by default but the tests' reference broker does not, and one that keeps
-/// deleted topics from being unlinked in the middle of a later run.
+/// Restores Kafka defaults that the tests' reference broker overrides, and shortens the delete
+/// delay so that deleted topics are not unlinked during a later run.
 const KAFKA_SETTINGS: &str = "log.segment.bytes=1073741824\nnum.network.threads=3\n\
     num.io.threads=8\nlog.segment.delete.delay.ms=500\nauto.create.topics.enable=false\n";
 
-/// How long an administrative request may take.
+/// Timeout for admin requests.
 const ADMIN: Duration = Duration::from_secs(120);
 
-/// How many partitions one request makes. Kafka refuses one that needs more than 10,000 metadata
-/// records, and the topic is one as well.
+/// Partitions created per request. Kafka rejects requests that need more than 10,000 metadata
+/// records, and the topic itself needs one.
 const PARTITIONS_PER_REQUEST: i32 = 5_000;
 
 /// A running system.
@@ -91,21 +91,21 @@ pub(crate) struct Running {
 enum Process {
     Broker(Broker),
     Cluster(Members),
-    /// One that the tests know nothing of.
+    /// A process that the test harness does not manage.
     Other(OtherProcess),
-    /// For what needs none.
+    /// The system needs no process.
     Nothing,
 }
 
-/// Ended when dropped.
+/// A child process that is killed on drop.
 struct OtherProcess(Child);
 
-/// Where this program puts things.
+/// The working directory for benchmark data.
 pub(crate) fn scratch() -> PathBuf {
     place::target().join("side-by-side")
 }
 
-/// A broker of this kind over a directory of that name, which is emptied first.
+/// Builds the launch plan for a broker in the directory `name`, which is emptied first.
 pub(crate) fn plan(system: System, name: &str, cpu: Option<usize>) -> Result<Plan, PeersError> {
     let dir = scratch().join(name);
     if dir.exists() {
@@ -128,20 +128,21 @@ pub(crate) fn plan(system: System, name: &str, cpu: Option<usize>) -> Result<Pla
     Ok(plan)
 }
 
-/// Has a broker run as it comes.
+/// Configures a broker with its default production settings.
 pub(crate) fn make_stock(plan: &mut Plan) {
     plan.settings = KAFKA_SETTINGS.into();
     plan.java = reference::STOCK_JVM.iter().map(ToString::to_string).collect();
     plan.under = bound_to_us();
 }
 
-/// What processes are started by, so that nothing of a comparison that was broken off goes on by itself.
+/// A command prefix that kills the child when this process dies, so that an interrupted comparison
+/// leaves no processes behind.
 pub(crate) fn bound_to_us() -> Vec<String> {
     ["setpriv", "--pdeathsig", "KILL"].map(Into::into).to_vec()
 }
 
 impl Running {
-    /// Starts three brokers that copy from each other, over empty directories.
+    /// Starts a three-broker cluster in empty directories.
     pub(crate) fn cluster(system: System) -> Result<Self, PeersError> {
         let members = Members::start(system)?;
         let bootstrap = members.bootstrap();
@@ -153,7 +154,7 @@ impl Running {
         Ok(running)
     }
 
-    /// Starts a system over an empty directory.
+    /// Starts a system in an empty directory.
     pub(crate) fn start(system: System, cpu: Option<usize>) -> Result<Self, PeersError> {
         match system {
             System::Floor => return floor(cpu),
@@ -168,13 +169,13 @@ impl Running {
         Self::over(system, &plan)
     }
 
-    /// Starts a broker over what its directory holds.
+    /// Starts a broker on the existing contents of its directory.
     pub(crate) fn over(system: System, plan: &Plan) -> Result<Self, PeersError> {
         let broker = Broker::start(plan)?;
         Ok(Self { system, process: Process::Broker(broker), bootstrap: plan.bootstrap() })
     }
 
-    /// Its processes.
+    /// The IDs of the system's processes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         match &self.process {
             Process::Broker(broker) => vec![broker.pid()],
@@ -184,7 +185,7 @@ impl Running {
         }
     }
 
-    /// Creates a topic and waits until it is there.
+    /// Creates a topic and waits until all its partitions have leaders.
     pub(crate) fn create(
         &self,
         topic: &str,
@@ -203,7 +204,7 @@ impl Running {
         if is_cluster {
             new = new.set("min.insync.replicas", "2");
         }
-        // Corelog has no other way than to write first.
+        // Corelog always syncs before acknowledging.
         if flush && self.system == System::Kafka {
             new = new.set("flush.messages", "1");
         }
@@ -214,7 +215,7 @@ impl Running {
             let more = NewPartitions::new(topic, wanted);
             done("enlarged", block_on(admin.create_partitions([&more], &patient()))?)?;
         }
-        // A broker may hear of it long after the controller answered.
+        // The metadata may reach a broker long after the controller has responded.
         await_that("every partition of a new topic has a leader", || {
             let seen = admin.inner().fetch_metadata(Some(topic), ADMIN)?;
             let partitions = seen.topics().first().map_or(&[][..], MetadataTopic::partitions);
@@ -233,7 +234,7 @@ impl Running {
         done("deleted", block_on(admin.delete_topics(&[topic], &patient()))?)
     }
 
-    /// What clients are told of a topic.
+    /// The client-side description of a topic.
     pub(crate) fn target(&self, topic: &str, partitions: i32) -> Target {
         Target { bootstrap: self.bootstrap.clone(), topic: topic.to_owned(), partitions }
     }
@@ -244,26 +245,26 @@ impl Running {
         Ok(config.create()?)
     }
 
-    /// Who leads the first partition of a topic.
+    /// The leader of the topic's first partition.
     pub(crate) fn leader(&self, topic: &str) -> Result<i32, PeersError> {
         Ok(self.first_partition(topic)?.0)
     }
 
-    /// Waits until every replica of a topic's first partition has what the leader has.
+    /// Waits until all replicas of the topic's first partition are in the ISR.
     pub(crate) fn await_in_sync(&self, topic: &str) -> Result<(), PeersError> {
         await_that("all replicas in sync", || {
             Ok(self.first_partition(topic)?.1 == usize::from(members::COUNT))
         })
     }
 
-    /// The leader of a topic's first partition, and the size of its in-sync set.
+    /// The leader and ISR size of the topic's first partition.
     fn first_partition(&self, topic: &str) -> Result<(i32, usize), PeersError> {
         let seen = self.admin()?.inner().fetch_metadata(Some(topic), ADMIN)?;
         let first = seen.topics().first().and_then(|topic| topic.partitions().first());
         Ok(first.map_or((-1, 0), |partition| (partition.leader(), partition.isr().len())))
     }
 
-    /// Ends one broker of a cluster at once.
+    /// Kills one broker of a cluster with SIGKILL.
     pub(crate) fn kill_member(&mut self, id: i32) -> Result<(), PeersError> {
         match &mut self.process {
             Process::Cluster(members) => members.kill(id),
@@ -271,7 +272,7 @@ impl Running {
         }
     }
 
-    /// Starts a broker of a cluster again.
+    /// Restarts one broker of a cluster.
     pub(crate) fn restart_member(&mut self, id: i32) -> Result<(), PeersError> {
         match &mut self.process {
             Process::Cluster(members) => members.restart(id),
@@ -279,7 +280,7 @@ impl Running {
         }
     }
 
-    /// Ends it as a power cut of its process would.
+    /// Kills the broker with SIGKILL.
     pub(crate) fn kill(self) -> Result<(), PeersError> {
         if let Process::Broker(broker) = self.process {
             broker.kill()?;
@@ -288,7 +289,7 @@ impl Running {
     }
 }
 
-/// What became of a request about one topic.
+/// Converts the result of a single-topic admin request into an error if it failed.
 fn done(what: &str, results: Vec<TopicResult>) -> Result<(), PeersError> {
     match results.into_iter().next() {
         Some(Ok(_)) => Ok(()),
@@ -297,7 +298,7 @@ fn done(what: &str, results: Vec<TopicResult>) -> Result<(), PeersError> {
 }
 
 fn alone() -> PeersError {
-    PeersError::Plan("it is no cluster".into())
+    PeersError::Plan("the system is not a cluster".into())
 }
 
 fn patient() -> AdminOptions {
@@ -311,7 +312,7 @@ fn floor(cpu: Option<usize>) -> Result<Running, PeersError> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).arg(program);
     command.arg("--durable").arg("--file").arg(scratch().join("floor.dat"));
-    // The most that any workload which includes the floor asks for.
+    // The maximum needed by any workload that includes the floor server.
     command.args(["--partitions", "100"]);
     if let Some(cpu) = cpu {
         command.args(["--cpu", &cpu.to_string()]);
@@ -327,7 +328,7 @@ fn floor(cpu: Option<usize>) -> Result<Running, PeersError> {
     Ok(Running { system: System::Floor, process: Process::Other(OtherProcess(child)), bootstrap })
 }
 
-/// Whether Debian's `nats-server` is installed, and its client was built.
+/// Whether the `nats` feature is enabled and Debian's `nats-server` is installed.
 fn has_nats() -> bool {
     if !cfg!(feature = "nats") {
         return false;

@@ -1,4 +1,5 @@
-//! A broker that does nothing but answer, after a time that the test decides: latency and rate known beforehand.
+//! A fake broker that responds after a configurable delay, so latency and rate are known in
+//! advance.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,23 +26,23 @@ use protocol::reader::Reader;
 use protocol::{ErrorCode, TopicId};
 use runtime::{ListenOptions, Nanos, Sender, Stream, TaskClass, World};
 
-/// How it behaves, and what it saw.
+/// The fake broker's configuration and observations.
 pub(crate) struct Fake {
-    /// How long it takes for one produce request; one at a time on each connection.
+    /// Service time per Produce request. Each connection serves one request at a time.
     pub(crate) service: Duration,
-    /// In this span, counted from the first produce request, it answers nothing.
+    /// A period without responses, relative to the first Produce request.
     pub(crate) stall: Range<Duration>,
     pub(crate) partitions: i32,
-    /// It closes a connection on which a produce request comes this long after the first one.
+    /// Close a connection that receives a Produce request this long after the first one.
     pub(crate) closes: Cell<Option<Duration>>,
-    /// How often it refuses a producer id before it gives one.
+    /// Number of InitProducerId requests to reject before succeeding.
     pub(crate) not_yet: Cell<u32>,
-    /// For each partition the sequence that must come next.
+    /// The next expected sequence number of each partition.
     pub(crate) sequences: RefCell<BTreeMap<i32, i32>>,
-    /// Transactions that were committed; each has an epoch of its own.
+    /// Number of committed transactions, which is also the current producer epoch.
     pub(crate) committed: Cell<i16>,
     first: Cell<Option<Nanos>>,
-    /// When each produce request came, since the first one, and how many records it had.
+    /// The arrival time, relative to the first, and the record count of each Produce request.
     pub(crate) seen: RefCell<Vec<(Duration, u64)>>,
 }
 
@@ -60,7 +61,7 @@ impl Fake {
         })
     }
 
-    /// Starts it; answers where.
+    /// Starts the broker and returns its address.
     pub(crate) async fn start(self: &Rc<Self>, world: &World) -> SocketAddr {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener = world.listen(any, ListenOptions::default()).await.unwrap();

@@ -1,6 +1,6 @@
-//! What the operating system says of a run: what processes have used, and how busy the machine was.
+//! Operating system statistics for benchmarks: process resource usage and machine load.
 //!
-//! A crate of its own, so that the side-by-side harness needs nothing else of ours to build.
+//! This is a separate crate so that the side-by-side harness builds without the rest of Corelog.
 
 pub mod machine;
 pub mod process;

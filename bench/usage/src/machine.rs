@@ -1,4 +1,5 @@
-//! The machine around a run: who listens on a port, how loaded it is, and for how long somebody had to wait.
+//! Machine-wide statistics: load average, pressure stall information, and which process listens on
+//! a port.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -7,34 +8,35 @@ use std::thread;
 
 use serde::Serialize;
 
-/// How loaded the machine is at one moment.
+/// A snapshot of the machine's load.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Load {
     /// The load average of the last minute.
     pub average: f64,
     /// Microseconds for which at least one task waited for a CPU, since the machine started.
     cpu_waited_us: Option<u64>,
-    /// The same for storage.
+    /// Microseconds for which at least one task waited for I/O, since the machine started.
     io_waited_us: Option<u64>,
 }
 
-/// How loaded the machine was between two moments.
+/// The machine's load between two snapshots.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Pressure {
-    /// CPUs of the machine that this process may use.
+    /// Number of CPUs available to this process.
     pub cpus: usize,
     /// The load average of the last minute, before the run.
     pub load_before: f64,
     /// The load average of the last minute, after the run.
     pub load_after: f64,
-    /// The share of the time in which somebody waited for a CPU (pressure stall information); null without it.
+    /// Fraction of time in which a task waited for a CPU, or `None` if the kernel has no pressure
+    /// stall information.
     pub cpu_pressure: Option<f64>,
-    /// The share of the time in which somebody waited for storage.
+    /// Fraction of time in which a task waited for I/O, or `None` if it is unavailable.
     pub io_pressure: Option<f64>,
 }
 
 impl Load {
-    /// How it is now. What the kernel does not tell is left out.
+    /// Takes a snapshot. Values that the kernel does not provide are left empty.
     pub fn now() -> Self {
         let average = fs::read_to_string("/proc/loadavg").unwrap_or_default();
         let average = average.split(' ').next().and_then(|first| first.parse().ok());
@@ -49,7 +51,7 @@ impl Load {
         }
     }
 
-    /// How it was from `self` to `later`, `seconds` after it.
+    /// Computes the load between this snapshot and `later`, taken `seconds` afterwards.
     pub fn until(&self, later: &Self, seconds: f64) -> Pressure {
         let share = |before: Option<u64>, after: Option<u64>| {
             let waited = after?.saturating_sub(before?) as f64 / 1e6;
@@ -65,13 +67,13 @@ impl Load {
     }
 }
 
-/// The total of the line that begins with `some`.
+/// Parses `total=` from the `some` line of a pressure file.
 fn waited_us(pressure: &str) -> Option<u64> {
     let line = pressure.lines().find(|line| line.starts_with("some "))?;
     line.rsplit_once("total=")?.1.parse().ok()
 }
 
-/// The process that listens on this machine at `addr`'s port, if it is ours to see.
+/// The ID of the local process that listens on `addr`'s port, if this process may inspect it.
 pub fn listener(addr: SocketAddr) -> Option<u32> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
@@ -97,7 +99,7 @@ fn holds_one(descriptors: &Path, inodes: &[String]) -> bool {
     })
 }
 
-/// The inodes of sockets in state LISTEN (0A) at `port`, in a table as `/proc/net/tcp` has it.
+/// The inodes of sockets in state LISTEN (0A) on `port`, from a table in `/proc/net/tcp` format.
 fn listening_inodes(table: &str, port: u16) -> Vec<u64> {
     let suffix = format!(":{port:04X}");
     let lines = table.lines().skip(1).filter_map(|line| {

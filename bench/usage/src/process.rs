@@ -1,14 +1,14 @@
-//! What a process has used, as the operating system counts it.
+//! The resource usage of a process, as counted by the operating system.
 //!
-//! Read from `/proc/<pid>/{stat,io,status}`: a broker's own figures are not trusted for this.
+//! It is read from `/proc/<pid>/{stat,io,status}` rather than from the broker's own metrics.
 
 use std::fs;
 use std::io;
 
-/// Clock ticks per second in `/proc/<pid>/stat`; fixed by the kernel's interface to user space.
+/// Clock ticks per second in `/proc/<pid>/stat`; fixed by the kernel's user-space ABI.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A process's counters at one moment.
+/// A snapshot of a process's resource counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, serde::Serialize)]
 pub struct Usage {
     /// CPU seconds in user space.
@@ -19,15 +19,15 @@ pub struct Usage {
     pub written_bytes: u64,
     /// Bytes read from storage.
     pub read_bytes: u64,
-    /// Largest resident memory so far, in bytes.
+    /// Peak resident memory, in bytes.
     pub peak_resident_bytes: u64,
     /// Resident memory now, in bytes.
     pub resident_bytes: u64,
-    /// Times the process gave up the CPU to wait.
+    /// Number of voluntary context switches.
     pub voluntary_switches: u64,
-    /// Times the CPU was taken from it.
+    /// Number of involuntary context switches.
     pub involuntary_switches: u64,
-    /// Seconds that threads were ready to run and had no CPU.
+    /// Seconds that threads spent runnable but waiting for a CPU.
     pub queued_seconds: f64,
 }
 
@@ -35,7 +35,7 @@ impl Usage {
     /// Reads the counters of process `pid`.
     ///
     /// # Errors
-    /// There is no such process, or it is not ours to look at.
+    /// Fails if the process does not exist or this process may not inspect it.
     pub fn of(pid: u32) -> io::Result<Self> {
         let mut usage = Self::default();
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -48,12 +48,12 @@ impl Usage {
         usage.written_bytes = field(&io_text, "write_bytes:").unwrap_or(0);
         usage.read_bytes = field(&io_text, "read_bytes:").unwrap_or(0);
 
-        // The first thread's switches stand in `status`; the others' in their own files.
+        // `status` has only the main thread's context switches; each thread has its own file.
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         usage.peak_resident_bytes = field(&status, "VmHWM:").unwrap_or(0) * 1024;
         usage.resident_bytes = field(&status, "VmRSS:").unwrap_or(0) * 1024;
         for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-            // A thread may end between the listing and the look.
+            // The thread may have exited since the directory was listed.
             let Ok(status) = fs::read_to_string(thread.path().join("status")) else { continue };
             usage.voluntary_switches += field(&status, "voluntary_ctxt_switches:").unwrap_or(0);
             usage.involuntary_switches +=
@@ -64,10 +64,10 @@ impl Usage {
         Ok(usage)
     }
 
-    /// What several processes have used together.
+    /// Sums the counters of several processes.
     ///
     /// # Errors
-    /// As [`Self::of`].
+    /// Fails if [`Self::of`] fails for any of them.
     pub fn of_all(pids: &[u32]) -> io::Result<Self> {
         let mut all = Self::default();
         for pid in pids {
@@ -90,7 +90,7 @@ impl Usage {
         self.user_seconds + self.system_seconds
     }
 
-    /// What was used between `earlier` and now; memory figures stay as they are now.
+    /// The usage since `earlier`. Memory fields keep their current values.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
@@ -108,20 +108,20 @@ impl Usage {
     }
 }
 
-/// User and system ticks, fields 14 and 15. The second field, the name, may hold spaces and
-/// brackets, so counting begins behind the last bracket.
+/// User and system ticks, fields 14 and 15. The name in field 2 may contain spaces and parentheses,
+/// so fields are counted from the last parenthesis.
 fn cpu_ticks(stat: &str) -> Option<(u64, u64)> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace().skip(11);
     Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }
 
-/// The second figure of a thread's `schedstat`: nanoseconds on the run queue.
+/// The second field of a thread's `schedstat`: nanoseconds on the run queue.
 fn queued_nanos(schedstat: &str) -> Option<u64> {
     schedstat.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// The number behind a label at the start of a line.
+/// Parses the number after `label` at the start of a line.
 fn field(text: &str, label: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     line.split_ascii_whitespace().next()?.parse().ok()

@@ -1,8 +1,9 @@
-//! What was decided takes effect on this broker.
+//! Applies metadata changes from the controller to this broker.
 //!
-//! There is one way, at the start, for the next records and for another image altogether: the logs of replicas that are
-//! new here are made at their homes ([`make_logs`]), then every shard goes over to the next image and brings what lives
-//! there in line with it ([`reconcile`]). So nobody meets a partition without a log.
+//! Startup, incremental records and snapshots all take the same path: first the logs of newly
+//! assigned replicas are created on their owning shards ([`create_replica_logs`]), then every shard
+//! switches to the next metadata image and updates its partitions to match ([`reconcile`]). As a
+//! result, a partition is never visible before its log exists.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -25,10 +26,12 @@ use crate::shard::{Gone, Shard};
 /// A partition and the shard that owns it.
 pub(crate) type Home = (TopicPartition, ShardId);
 
-/// Has every shard go over to what the metadata becomes. `homes` says where partitions live whose logs are new.
+/// Advances every shard to the next metadata image. `owners` gives the owning shard of each
+/// partition whose log is new.
 ///
 /// # Errors
-/// A shard has stopped, or cannot apply it. Then nothing behind it can be applied either, and the broker ends.
+/// Fails if a shard has stopped or cannot apply the change. No later change can be applied after
+/// that, so the broker shuts down.
 pub(crate) async fn reconcile(
     shard: &Rc<Shard>,
     next: Next,
@@ -46,7 +49,7 @@ pub(crate) async fn reconcile(
     Ok(())
 }
 
-/// Replicas that `records` bring to this broker.
+/// Returns the replicas that `records` newly assign to this broker.
 pub(crate) fn arriving(shard: &Shard, records: &[Record]) -> BTreeSet<TopicPartition> {
     let ours = shard.node.broker_id;
     let brought = records.iter().filter_map(|record| match record {
@@ -58,18 +61,18 @@ pub(crate) fn arriving(shard: &Shard, records: &[Record]) -> BTreeSet<TopicParti
     brought.filter(|id| shard.view.home(*id).is_none()).collect()
 }
 
-/// What came of making logs.
+/// The result of [`create_replica_logs`].
 #[derive(Debug, Default)]
 pub(crate) struct Made {
     pub(crate) homes: Vec<Home>,
-    /// Those that cannot be made now, and why.
+    /// Partitions whose log could not be created yet, each with the reason.
     pub(crate) failed: Vec<(TopicPartition, String)>,
 }
 
-/// Makes empty logs for replicas that have none here, each on the shard that owns the fewest.
+/// Creates empty logs for the given replicas, each on the shard that owns the fewest partitions.
 ///
 /// # Errors
-/// A shard has stopped.
+/// Fails if a shard has stopped.
 pub(crate) async fn make_logs(
     shard: &Rc<Shard>,
     mut wanted: BTreeSet<TopicPartition>,
@@ -78,7 +81,8 @@ pub(crate) async fn make_logs(
     if wanted.is_empty() {
         return Ok(made);
     }
-    // The replica may have been here before, on any shard. As long as that removes its files it would remove new ones, too.
+    // An earlier replica of the partition may have existed on any shard. While its files are still
+    // being deleted, the deletion would also remove the new log's files.
     for id in ShardId::all(shard.count()) {
         let asked = wanted.clone();
         let taken = shard.on(id, move |there: Rc<Shard>| async move {
@@ -86,7 +90,7 @@ pub(crate) async fn make_logs(
         });
         for partition in taken.await? {
             wanted.remove(&partition);
-            made.failed.push((partition, "the files of an older replica are still there".into()));
+            made.failed.push((partition, "the files of a previous replica are still being deleted".into()));
         }
     }
     made.homes = place(shard, wanted);
@@ -100,10 +104,10 @@ pub(crate) async fn make_logs(
     Ok(made)
 }
 
-/// Configurations resolved while a change is applied.
+/// Cache of the topic configurations resolved while applying one metadata change.
 type Configs = Map<TopicId, Rc<TopicConfig>>;
 
-/// Gives each new partition to the shard that owns the fewest.
+/// Assigns each new partition to the shard that owns the fewest partitions.
 fn place(shard: &Shard, partitions: BTreeSet<TopicPartition>) -> Vec<Home> {
     let mut load = shard.view.load(shard.count());
     partitions
@@ -114,7 +118,8 @@ fn place(shard: &Shard, partitions: BTreeSet<TopicPartition>) -> Vec<Home> {
         .collect()
 }
 
-/// The shard that owns the fewest partitions, by how many each has; it gets one more.
+/// Returns the index of the shard with the lowest partition count in `load`, and increments that
+/// count.
 pub(crate) fn least_loaded(load: &mut [usize]) -> Option<usize> {
     let (least, count) = load.iter_mut().enumerate().min_by_key(|(_, count)| **count)?;
     *count += 1;
@@ -132,7 +137,8 @@ fn by_shard(shard: &Shard, homes: &[Home]) -> Vec<(ShardId, Vec<TopicPartition>)
 }
 
 impl Shard {
-    /// Makes empty logs; durable when it returns. Says which could not be made, and why.
+    /// Creates empty logs and waits until they are durable. Returns the partitions that failed,
+    /// each with the reason.
     async fn create_logs(&self, ids: Vec<TopicPartition>) -> Vec<(TopicPartition, String)> {
         let most = self.config.limits.partitions_max;
         let room = most.saturating_sub(self.partition_count());
@@ -147,26 +153,26 @@ impl Shard {
             };
             failed.extend(made.err().map(|reason| (*id, reason)));
         }
-        // One wait for all: the newest ticket covers those before it.
+        // A single wait is enough: the newest ticket covers all earlier ones.
         match self.store.durable(self.store.newest_ticket()).await {
             Ok(()) => failed,
             Err(fenced) => ids.into_iter().map(|id| (id, fenced.to_string())).collect(),
         }
     }
 
-    /// Begins to delete a log. It is not there any more when this returns.
+    /// Removes the log from the store immediately and deletes its files in the background.
     pub(crate) fn delete_log(&self, id: TopicPartition) {
         if let Err(error) = self.store.delete_soon(id) {
-            tracing::error!(partition = %id, %error, "a log could not be deleted");
+            tracing::error!(partition = %id, %error, "failed to delete a log");
         }
     }
 
-    /// Goes over to the next image, and brings what lives here in line with it. Nothing else is looked at than what has
-    /// changed. `homes` says where partitions live whose logs are new.
+    /// Switches to the next metadata image and updates the partitions of this shard that changed.
+    /// `owners` gives the owning shard of each partition whose log is new.
     fn reconcile(self: &Rc<Self>, next: &Next, homes: &[Home]) -> Result<(), ApplyError> {
         let mut changes = self.view.advance(self.world.now(), next)?;
         self.view.settle(homes);
-        // Their logs may have been made later than the image had them.
+        // A log may be created some time after its partition first appeared in the image.
         changes.partitions.extend(homes.iter().map(|(id, _)| *id));
         for topic in &changes.deleted {
             for (index, _) in topic.indexed() {
@@ -181,7 +187,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Leads, follows or lets go of partitions that live here, as the image says now.
+    /// Makes this shard lead, follow or remove each of the given partitions, according to the
+    /// current image.
     pub(crate) fn take_part(self: &Rc<Self>, partitions: impl Iterator<Item = TopicPartition>) {
         let image = self.view.image();
         let ours = self.node.broker_id;
@@ -199,7 +206,7 @@ impl Shard {
         }
     }
 
-    /// Plays the part in a partition that the image gives this broker.
+    /// Becomes leader or follower of a partition, according to `image`.
     fn play(self: &Rc<Self>, image: &Image, id: TopicPartition, configs: &mut Configs) {
         let (Some(topic), Some(placed)) =
             (image.topic(id.topic), image.partition(id.topic, id.index))
@@ -211,7 +218,7 @@ impl Shard {
             return;
         }
         let Some(log) = self.store.log(id) else {
-            return tracing::error!(partition = %id, "a partition that lives here has no log");
+            return tracing::error!(partition = %id, "a partition owned by this shard has no log");
         };
         let config = self.config_of(image, topic, configs);
         match placed.leader {
@@ -221,11 +228,11 @@ impl Shard {
                 if let Some(partition) = self.partition(id).filter(leads) {
                     return partition.seat(self, placed);
                 }
-                // It may have led before, in an older epoch.
+                // This broker may have been the leader in an older epoch.
                 self.partition(id).iter().for_each(|before| before.resign());
-                // On the disk before anything that is appended in it.
+                // The new leader epoch must reach the disk before any record appended in it.
                 if let Err(error) = log.start_epoch(placed.leader_epoch) {
-                    tracing::error!(partition = %id, %error, "a leader epoch cannot begin");
+                    tracing::error!(partition = %id, %error, "failed to start a leader epoch; not leading the partition");
                     return self.resign(topic, id);
                 }
                 let is_internal = topic_name::is_internal(&topic.name);
@@ -250,7 +257,8 @@ impl Shard {
         }
     }
 
-    /// Leads a partition no more.
+    /// Stops leading a partition and unloads the group, transaction or share coordinator stored in
+    /// it, if any.
     fn resign(self: &Rc<Self>, topic: &Topic, id: TopicPartition) {
         if self.disown(id).is_none() {
             return;
@@ -260,7 +268,8 @@ impl Shard {
         }
     }
 
-    /// This broker does not hold a partition any more: every shard forgets where it was, and that one deletes its log.
+    /// Handles a replica that is no longer assigned to this broker: every shard removes the
+    /// ownership entry, and the owning shard deletes the log.
     fn let_go(self: &Rc<Self>, topic: &Topic, id: TopicPartition) {
         if self.view.forget(id) == Some(self.id) {
             self.resign(topic, id);
@@ -269,7 +278,7 @@ impl Shard {
         }
     }
 
-    /// Has partitions whose settings have changed use the new ones.
+    /// Applies changed topic and broker configurations to the affected partitions.
     fn reconfigure(self: &Rc<Self>, changes: &Changes) {
         let image = self.view.image();
         if changes.broker_configs {
@@ -287,7 +296,7 @@ impl Shard {
             let id = TopicPartition { topic: topic.id, index };
             if let Some(partition) = self.partition(id) {
                 partition.configure(self.config_of(image, topic, &mut configs));
-                // How many replicas must be in sync is a setting, too.
+                // `min.insync.replicas` may have changed as well.
                 partition.seat(self, placed);
             } else if let Some(copy) = self.copy(id) {
                 let config = self.config_of(image, topic, &mut configs);
@@ -296,7 +305,7 @@ impl Shard {
         }
     }
 
-    /// A topic's configuration, resolved once for all its partitions.
+    /// Returns the topic's configuration, cached in `configs` so that its partitions share it.
     fn config_of(&self, image: &Image, topic: &Topic, configs: &mut Configs) -> Rc<TopicConfig> {
         let resolve = || Rc::new(settings::topic_config(self, image, topic));
         Rc::clone(configs.entry(topic.id).or_insert_with(resolve))

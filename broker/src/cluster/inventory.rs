@@ -1,4 +1,4 @@
-//! What a start finds on the disk, held against the metadata.
+//! Reconciles the logs found on disk at startup with the cluster metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,16 +11,16 @@ use storage::{DataDir, Swept};
 use crate::cluster::apply::Home;
 use crate::shard::{Gone, Shard};
 
-/// The id of the internal topic `__cluster_metadata`, as Kafka has it. Brokers that were their own cluster kept it: see
-/// `broker/src/lifecycle/upgrade.rs`.
+/// Kafka's id for the internal topic `__cluster_metadata`. Standalone brokers of older releases
+/// stored this topic: see `broker/src/lifecycle/upgrade.rs`.
 pub(crate) const METADATA_TOPIC: TopicId =
     TopicId::new([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
-/// What a shard found in its store when it started.
+/// The logs that a shard found in its store at startup.
 pub(crate) struct Held {
     home: ShardId,
     logs: Vec<HeldLog>,
-    /// Something durable is lost: nothing is tidied away on the store's word.
+    /// Durable data was lost, so the store's contents must not be used to decide what to clean up.
     damaged: bool,
 }
 
@@ -28,14 +28,14 @@ pub(crate) struct Held {
 struct HeldLog {
     partition: TopicPartition,
     end: Offset,
-    /// Nothing of it is lost.
+    /// The log has lost no records.
     whole: bool,
 }
 
-/// Asks every shard which logs it has.
+/// Collects the list of logs from every shard.
 ///
 /// # Errors
-/// A shard has stopped.
+/// Fails if a shard has stopped.
 pub(crate) async fn survey(shard: &Rc<Shard>) -> Result<Vec<Held>, Gone> {
     let mut held = Vec::new();
     for id in ShardId::all(shard.count()) {
@@ -44,9 +44,12 @@ pub(crate) async fn survey(shard: &Rc<Shard>) -> Result<Vec<Held>, Gone> {
     Ok(held)
 }
 
-/// Replicas that by `image` have every committed record here, but whose log lost something or, on a disk that lost
-/// something, is missing. On a whole disk a missing log was never made, so nothing was committed with it. Of a partition
-/// that is nowhere else, what is left is all there is: its log goes on, and says itself what it lacks.
+/// Returns the replicas that `image` assigns to this broker but that may lack committed records:
+/// the log lost data, or is missing from a disk that lost data.
+///
+/// On an undamaged disk a missing log was never created, so it held no committed records. A damaged
+/// log that is the partition's only replica is not reported, because there is no other copy: it
+/// stays in use and reports its own gaps.
 pub(crate) fn lost(shard: &Shard, image: &Image, held: &[Held]) -> Vec<TopicPartition> {
     let ours = shard.node.broker_id;
     let damaged = held.iter().any(|held| held.damaged);
@@ -62,11 +65,11 @@ pub(crate) fn lost(shard: &Shard, image: &Image, held: &[Held]) -> Vec<TopicPart
     replicas(image, ours).into_iter().filter(|partition| !is_whole(partition)).collect()
 }
 
-/// Compares the metadata with the logs on disk and says which of them count, and where they live. The others are tidied
-/// away.
+/// Returns the owning shard of every log on disk that the metadata assigns to this broker, and
+/// cleans up the other logs.
 ///
 /// # Errors
-/// A shard has stopped.
+/// Fails if a shard has stopped.
 pub(crate) async fn adopt(
     shard: &Rc<Shard>,
     image: &Image,
@@ -83,7 +86,7 @@ pub(crate) async fn adopt(
             if ours.contains(&partition) {
                 homes.push((partition, home));
             } else if damaged {
-                tracing::error!(%partition, %end, "a log that the damaged metadata does not list is left alone");
+                tracing::error!(%partition, %end, "log is not listed in the metadata; keeping it because the store is damaged");
             } else {
                 discard(shard, home, partition, end).await?;
             }
@@ -92,7 +95,7 @@ pub(crate) async fn adopt(
     Ok(homes)
 }
 
-/// The partitions that a broker holds.
+/// Returns the partitions that have a replica on `broker`.
 fn replicas(image: &Image, broker: BrokerId) -> BTreeSet<TopicPartition> {
     let of_topic = |topic: &Rc<Topic>| {
         let held = topic.indexed().filter(|(_, partition)| partition.replicas.contains(&broker));
@@ -101,8 +104,9 @@ fn replicas(image: &Image, broker: BrokerId) -> BTreeSet<TopicPartition> {
     image.topics().flat_map(of_topic).collect()
 }
 
-/// A log that the metadata does not list. One that never held a record goes, and so does metadata that a coordinator has by
-/// now; anything else is kept aside for a person to look at (R15).
+/// Disposes of a log that the metadata does not list. An empty log is deleted, as is the old
+/// metadata log that a coordinator has taken over. Any other log is moved aside for an operator to
+/// inspect (R15).
 async fn discard(
     shard: &Rc<Shard>,
     home: ShardId,
@@ -112,14 +116,14 @@ async fn discard(
     if partition.topic == METADATA_TOPIC || end == Offset::ZERO {
         shard.on(home, move |there: Rc<Shard>| async move { there.delete_log(partition) }).await
     } else {
-        tracing::error!(%partition, %end, "a log that the metadata does not list is set aside");
+        tracing::error!(%partition, %end, "log is not listed in the metadata; moving it to .stray");
         shard
             .on(home, move |there: Rc<Shard>| async move { there.set_aside(partition).await })
             .await
     }
 }
 
-/// Puts files that nothing explains aside (R14, R15).
+/// Moves aside files that belong to no known log (R14, R15).
 async fn sweep(shard: &Rc<Shard>, held: &[Held]) {
     let known = held.iter().flat_map(|held| held.logs.iter().map(|log| log.partition)).collect();
     match DataDir::sweep(&shard.world, &shard.config.dir, &known).await {
@@ -132,7 +136,7 @@ async fn sweep(shard: &Rc<Shard>, held: &[Held]) {
 }
 
 impl Shard {
-    /// What this shard's store holds.
+    /// Lists every log that this shard's store holds.
     fn held(&self) -> Held {
         let logs = self.store.logs().into_iter().map(|log| HeldLog {
             partition: log.partition(),
@@ -146,7 +150,7 @@ impl Shard {
 
     async fn set_aside(&self, id: TopicPartition) {
         if let Err(error) = self.store.stray(id).await {
-            tracing::error!(partition = %id, %error, "a log could not be set aside");
+            tracing::error!(partition = %id, %error, "failed to move a log to .stray");
         }
     }
 }

@@ -1,11 +1,12 @@
-//! This broker's place in a cluster: it registers with the controller, says that it lives, follows what is decided, and
-//! asks for decisions. It lives on shard 0; `docs/replication.md` has the whole picture.
+//! The broker's link to the controller: it registers, sends heartbeats, fetches and applies
+//! metadata, and forwards commands. It runs on shard 0. See `docs/replication.md` for the overall
+//! design.
 //!
 //! ```text
-//! coordinators ──▶ follow ──▶ Tail ──▶ apply.rs ──▶ every shard
-//!      ▲                                   │ version
-//!      ├──── heartbeats ◀──────────────────┤
-//!      └──── requests ◀── Shard::decide    └──▶ their answers
+//! coordinators ──▶ follow ──▶ MetadataTail ──▶ apply.rs ──▶ every shard
+//!      ▲                                           │ version
+//!      ├──── heartbeats ◀──────────────────────────┤
+//!      └──── requests ◀── Shard::decide            └──▶ their responses
 //! ```
 
 use std::cell::{Cell, RefCell};
@@ -47,60 +48,64 @@ mod tail;
 
 pub(crate) use line::find_cluster;
 
-/// How often the broker says that it lives. A controller that hears nothing for four of these fences it.
+/// Interval between heartbeats. The controller fences a broker that misses four in a row.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(500);
-/// How long an answer may take before another coordinator is tried.
+/// How long to wait for a response before trying another coordinator.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long the controller may keep a question for news.
+/// How long the controller may hold a metadata fetch while it has no new records.
 const NEWS_WAIT: Duration = Duration::from_secs(5);
 const NEWS_BYTES: u32 = 4 << 20;
-/// The same while a replica waits for its log, which is tried again then.
+/// Replaces `METADATA_MAX_WAIT` while a replica's log could not be created; creation is retried
+/// after each fetch.
 const ARRIVALS_AGAIN: Duration = Duration::from_millis(200);
-/// How long a request is repeated when nobody can say who decides.
+/// How long a command is retried while no controller is available.
 const DECISION_MAX: Duration = Duration::from_secs(15);
-/// After so long a disk is tried again that did not take what was agreed on.
+/// Backoff before retrying a failed write of the cluster state to the manifest.
 const WRITE_AGAIN: Duration = Duration::from_secs(1);
-/// Between two tries.
+/// Delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A controller that was silent for so long will not have others take over.
+/// Controlled shutdown stops waiting for leadership to move once the controller has not responded
+/// for this long.
 const CONTROLLER_LOST: Duration = Duration::from_secs(2);
-/// A broker that neither a controller nor a follower has answered or asked for so long knows that nobody hears it. The controller
-/// has given up on it before, so others lead already where clients are sent.
+/// A broker with no controller response and no follower fetch for this long considers itself
+/// isolated. By then the controller has already fenced it, so redirected clients find new leaders.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
-/// How long a broker that stops waits for others to take over.
+/// How long controlled shutdown waits for other brokers to take over this broker's partitions.
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
-/// The same when a disk has failed: what is decided cannot always be followed then, so this broker may never hear of it.
+/// The controlled shutdown timeout after a disk failure. The broker may then be unable to apply
+/// metadata, and so may never observe the takeover.
 const HAND_OVER_MAX_FAILED: Duration = Duration::from_secs(3);
 
-/// The link to the coordinators.
+/// The broker's connections to the controller and its registration state.
 pub(crate) struct Link {
-    /// For requests and heartbeats.
+    /// The connection for commands and heartbeats.
     requests: Line,
-    /// For news, which are waited for.
+    /// The connection for long-polling metadata fetches.
     news: Line,
     record: BrokerRecord,
-    /// The newest registration.
+    /// The broker epoch of the latest registration.
     epoch: Cell<i64>,
     remembered: Remembered,
-    /// Every shard has applied the records below.
+    /// Every shard has applied the metadata records below this offset.
     applied: Cell<Offset>,
     applied_rose: Notify,
     standing: RefCell<Standing>,
     state_changed: Notify,
     leaving: Cell<bool>,
-    /// When the controller last answered a heartbeat.
+    /// When the controller last responded to a heartbeat.
     heard: Cell<Nanos>,
-    /// What the shards were told last: see [`Shard::be_cut_off`].
+    /// The value last sent to the shards with [`Shard::set_isolated`].
     is_cut_off: Cell<bool>,
-    /// On the partitions that its clients create and delete.
+    /// Quota on the partitions that this broker's clients create and delete (KIP-599).
     changes: Quota,
 }
 
 impl Link {
-    /// Learns what the cluster has decided, registers, and has every shard take its part.
+    /// Fetches the cluster metadata, registers with the controller, and applies the metadata on
+    /// every shard.
     ///
     /// # Errors
-    /// The controller refuses this broker, or a log cannot be made.
+    /// Fails if the controller rejects the registration or a log cannot be created.
     pub(crate) async fn start(
         shard: &Rc<Shard>,
         membership: &Membership,
@@ -110,7 +115,7 @@ impl Link {
         let changes = f64::from(shard.config.limits.partition_changes_per_second);
         let link = Rc::new(Self {
             requests: line("requests"),
-            news: line("news"),
+            news: line("metadata"),
             record: decide::record_of(&shard.node, directory),
             epoch: Cell::new(-1),
             remembered: Remembered::read(shard).await?,
@@ -129,13 +134,14 @@ impl Link {
         let held = inventory::survey(shard).await?;
         if link.remembered.is_outdated(tail.image(), &link.record) {
             tracing::warn!(
-                "the directory is a copy from before this broker's last start; its logs are copied again where others have them"
+                "the data directory is a copy from before this broker's last start; its logs will be replicated again from other replicas, where they exist"
             );
         }
-        // Whoever counts on a replica here that lost something must know before it can lead.
+        // The controller must be informed of replicas that lost data before it can elect them as
+        // leaders.
         let lost = inventory::lost(shard, tail.image(), &held);
         for partition in &lost {
-            tracing::warn!(%partition, "the log is missing or has lost records; it is copied again where others have it");
+            tracing::warn!(%partition, "the log is missing or has lost records; it will be replicated again if other replicas exist");
         }
         let lost = if lost.is_empty() { Lost::Nothing } else { Lost::Logs(lost) };
         let epoch = link.register(shard, lost).await?;
@@ -154,7 +160,8 @@ impl Link {
         Ok(link)
     }
 
-    /// Asks for news until there are none, or until those at `version` are in.
+    /// Fetches metadata until the image has caught up with the controller and has reached at least
+    /// `version`.
     async fn hear_until(
         &self,
         shard: &Shard,
@@ -178,7 +185,8 @@ impl Link {
         }
     }
 
-    /// One question for news; says also how far the controller is.
+    /// Sends one metadata fetch. Returns the update and the end offset of the controller's metadata
+    /// log.
     async fn hear(
         &self,
         shard: &Shard,
@@ -199,7 +207,7 @@ impl Link {
         Ok((news, tail::version(answer.end)))
     }
 
-    /// Takes in what is decided, for as long as the broker runs.
+    /// Fetches and applies metadata until the broker stops.
     async fn follow(
         &self,
         shard: &Rc<Shard>,
@@ -226,7 +234,8 @@ impl Link {
         Ok(())
     }
 
-    /// Writes down what was agreed on before anything follows from it. A disk that is full now may not be later.
+    /// Persists the format level and registration before the metadata is applied. Retries on
+    /// failure, because a full disk may free up.
     async fn agree(&self, shard: &Rc<Shard>, tail: &Tail) -> Result<(), ChangeError> {
         loop {
             let noted = self.remembered.agree(shard, tail.image(), Some(self.record.broker)).await;
@@ -279,11 +288,12 @@ impl Link {
                     self.epoch.set(epoch);
                     return Ok(epoch);
                 }
-                // The one before may just have died, and is not fenced yet.
+                // The previous process with this broker id may have just died and not be fenced
+                // yet.
                 Reply::Registered(Err(refusal))
                     if refusal.code == ErrorCode::DuplicateBrokerRegistration =>
                 {
-                    tracing::warn!(%refusal, "the controller does not accept this broker yet");
+                    tracing::warn!(%refusal, "broker id is still registered by another process; retrying registration");
                     shard.world.sleep(10 * PAUSE).await;
                     if shard.world.is_stopping() {
                         return Err(ChangeError::Stopping);
@@ -295,7 +305,7 @@ impl Link {
         }
     }
 
-    /// One request, asked once.
+    /// Sends a command to the controller once, without retries.
     async fn ask(&self, command: &Command) -> Result<(Offset, Reply), ClientError> {
         let mut payload = Vec::new();
         command.encode(&mut payload);
@@ -314,10 +324,11 @@ impl Link {
         Ok((tail::version(version), reply))
     }
 
-    /// Has the controller decide; returns when what follows has taken effect here.
+    /// Sends a command to the controller and waits until the resulting metadata is applied on this
+    /// broker.
     ///
     /// # Errors
-    /// Nobody can say who decides, or what became of the request.
+    /// Fails if no controller is available or the outcome of the command is unknown.
     async fn decide(&self, shard: &Shard, command: &Command) -> Result<Reply, ChangeError> {
         let world = &shard.world;
         if let Err(reply) = quota::check_changes(&self.changes, world.now(), command) {
@@ -326,7 +337,8 @@ impl Link {
         }
         let before = shard.view.image();
         let reply = self.decide_at_last(shard, command).await?;
-        // Paid for by those who come behind: this one goes on.
+        // Charge the quota without waiting: this request proceeds, and later requests are
+        // throttled.
         let changed = quota::changed_partitions(command, &reply, &before);
         let _wait = self.changes.owe(world.now(), changed);
         Ok(reply)
@@ -341,7 +353,7 @@ impl Link {
                     self.until_applied(version).await;
                     return Ok(reply);
                 }
-                // It was not carried out, or may be twice: to ask another, or again, is safe.
+                // Retrying is safe: the command either was not executed or is idempotent.
                 Err(error)
                     if (was_not_decided(&error)
                         || is_unsure(&error) && command.is_repeatable())
@@ -354,14 +366,15 @@ impl Link {
         }
     }
 
-    /// Says from here on that this broker lives, and waits until it may serve.
+    /// Starts sending heartbeats and waits until the controller unfences this broker.
     pub(crate) async fn serve(self: &Rc<Self>, shard: &Rc<Shard>) {
         let (here, there) = (Rc::clone(self), Rc::clone(shard));
         shard.world.spawn(TaskClass::Serve, async move { here.beat(&there).await });
         let began = shard.world.now();
         loop {
             let (changed, applied) = (self.state_changed.notified(), self.applied_rose.notified());
-            // Heartbeats are answered with it, but what was decided comes sooner.
+            // Heartbeat responses carry the broker state too, but the metadata usually arrives
+            // sooner.
             let image = shard.view.image();
             let known = image.broker(shard.node.broker_id);
             let known = known.filter(|it| it.epoch == self.epoch.get()).map(|it| it.state);
@@ -375,7 +388,7 @@ impl Link {
         }
     }
 
-    /// Heartbeats, until the broker has stopped.
+    /// Sends heartbeats until the broker stops.
     async fn beat(&self, shard: &Rc<Shard>) {
         let mut due = shard.world.now();
         while !shard.is_stopping() {
@@ -390,10 +403,10 @@ impl Link {
                     }
                 }
                 Err(ClientError::Refused { code: ErrorCode::StaleBrokerEpoch, .. }) => {
-                    tracing::warn!("the controller does not know this broker any more");
+                    tracing::warn!("the controller rejected this broker's epoch as stale; registering again");
                     self.note_state(BrokerState::Fenced, self.applied.get());
                     if let Err(error) = self.register(shard, Lost::Nothing).await {
-                        tracing::error!(%error, "the controller refuses this broker");
+                        tracing::error!(%error, "the controller rejected this broker's registration");
                     }
                 }
                 Err(error) => {
@@ -408,11 +421,11 @@ impl Link {
         }
     }
 
-    /// Has clients look for other leaders while nobody hears this broker. Where only the coordinators are gone followers are
-    /// still heard, and their leaders go on.
+    /// Redirects clients to other leaders while this broker is isolated. If only the coordinators
+    /// are down, followers still fetch, so this broker keeps leading.
     fn look_around(&self, shard: &Rc<Shard>) {
         let heard = self.heard.get().max(shard.replication.followers.heard());
-        // Clients of the only broker there is cannot be sent to another.
+        // In a single-broker cluster there is no other broker to redirect clients to.
         let has_others = shard.view.image().brokers().nth(1).is_some();
         let is_silent = has_others && shard.world.now().since(heard) > CUT_OFF_AFTER;
         let is_cut_off =
@@ -428,7 +441,7 @@ impl Link {
         }
     }
 
-    /// For as long as the controller has not answered.
+    /// Keeps extending the leadership lease while a heartbeat is in flight. Never returns.
     async fn go_on<T>(&self, shard: &Shard) -> T {
         loop {
             let due = shard.world.now() + HEARTBEAT_EVERY;
@@ -438,7 +451,8 @@ impl Link {
         }
     }
 
-    /// While the controller is silent, because its machine has died perhaps, those who were in charge go on.
+    /// Extends a valid leadership lease without a heartbeat response, so that leaders keep working
+    /// while the controller is down.
     fn go_on_alone(&self, shard: &Shard) {
         if self.standing.borrow().is_in_charge() {
             let until = shard.world.now() + FENCED_AFTER;
@@ -446,7 +460,7 @@ impl Link {
         }
     }
 
-    /// Notices that the process stood still, if it was to go on at `due`.
+    /// Detects that the process was paused, given that it should have woken up at `due`.
     fn note_pause(&self, shard: &Shard, due: Nanos) {
         self.standing.borrow_mut().note_delay(due, shard.world.now());
     }
@@ -476,8 +490,8 @@ impl Link {
         }
     }
 
-    /// Has others take over before this broker stops, and waits until nobody counts on it any more.
-    /// `failed` says that one of its disks has failed.
+    /// Performs a controlled shutdown: requests that other brokers take over, and waits until this
+    /// broker has left every ISR. `failed` is true if one of its disks has failed.
     pub(crate) async fn leave(&self, shard: &Shard, failed: bool) {
         self.leaving.set(true);
         let ours = shard.node.broker_id;
@@ -486,7 +500,7 @@ impl Link {
         loop {
             let rose = self.applied_rose.notified();
             let image = shard.view.image();
-            // What nobody else has stays ours until the end.
+            // A partition with no other in-sync replica stays on this broker until it stops.
             let counts_on_us = |partition: &Partition| {
                 partition.in_sync.len() > 1 && partition.in_sync.contains(&ours)
             };
@@ -495,26 +509,26 @@ impl Link {
             }
             let now = shard.world.now();
             if now >= deadline || now.since(self.heard.get()) > CONTROLLER_LOST {
-                tracing::warn!("stopping although others have not taken over everything");
+                tracing::warn!("stopping before all partitions were handed over to other brokers");
                 return;
             }
-            // Whether news came or not, the clock is looked at again.
+            // Check the deadline again whether or not new metadata arrived.
             let _news = shard.world.timeout(HEARTBEAT_EVERY, rose).await;
         }
     }
 
-    /// Asks who stands behind the metadata log.
+    /// Describes the metadata quorum.
     ///
     /// # Errors
-    /// No controller answers.
+    /// Fails if no controller responds.
     pub(crate) async fn quorum(&self) -> Result<quorum::Quorum, ClientError> {
         self.ask_quorum(Quorum::default()).await
     }
 
-    /// Has a coordinator join or leave; who stands behind the metadata log now.
+    /// Adds or removes a coordinator and returns the resulting quorum.
     ///
     /// # Errors
-    /// It is not possible, or no controller answers.
+    /// Fails if the controller rejects the change or does not respond.
     pub(crate) async fn change_quorum(
         &self,
         change: &quorum::Change,
@@ -554,10 +568,11 @@ impl Link {
 }
 
 impl Shard {
-    /// Has the controller decide. When it returns, every shard has applied what was decided.
+    /// Sends a command to the controller. On return, every shard has applied the resulting
+    /// metadata.
     ///
     /// # Errors
-    /// Nobody can say who decides, or what became of the request.
+    /// Fails if no controller is available or the outcome of the command is unknown.
     pub(crate) async fn decide(self: &Rc<Self>, command: Command) -> Result<Reply, ChangeError> {
         self.on(ShardId(0), move |there: Rc<Shard>| async move {
             there.link().ok_or(Gone)?.decide(&there, &command).await
@@ -566,17 +581,17 @@ impl Shard {
     }
 }
 
-/// When the next heartbeat is due; beats that were missed are not made up for.
+/// Returns when the next heartbeat is due. Missed heartbeats are skipped.
 fn next_beat(due: Nanos, now: Nanos) -> Nanos {
     (due + HEARTBEAT_EVERY).max(now)
 }
 
-/// Whether nobody knows what became of the request.
+/// Returns true if the request may or may not have been executed.
 fn is_unsure(error: &ClientError) -> bool {
     matches!(error, ClientError::Channel(_))
 }
 
-/// Whether a failure says that the request was never looked at.
+/// Returns true if the error proves that the controller never processed the request.
 fn was_not_decided(error: &ClientError) -> bool {
     match error {
         ClientError::Refused { code, .. } => *code == ErrorCode::NotController,

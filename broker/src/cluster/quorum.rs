@@ -1,4 +1,4 @@
-//! Who stands behind the metadata log: the coordinators.
+//! Describes and changes the quorum of coordinators that replicates the metadata log.
 
 use std::rc::Rc;
 
@@ -9,34 +9,34 @@ use runtime::ShardId;
 
 use crate::shard::Shard;
 
-/// The quorum as the controller knows it.
+/// The state of the quorum as reported by the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Quorum {
     /// The controller's term.
     pub(crate) epoch: i32,
-    /// Every record of the metadata log below is committed.
+    /// Every record of the metadata log below this offset is committed.
     pub(crate) committed: i64,
     pub(crate) voters: Vec<Voter>,
 }
 
-/// A member of the quorum.
+/// A coordinator in the quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Voter {
     pub(crate) id: i32,
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// Whether it is the controller.
+    /// Whether this coordinator is the controller.
     pub(crate) leads: bool,
-    /// One that does not vote is still catching up.
+    /// False while the coordinator is still catching up.
     pub(crate) votes: bool,
-    /// Up to where its log is known to go.
+    /// The coordinator's last known log end offset.
     pub(crate) end: i64,
 }
 
-/// Asks for the quorum.
+/// Fetches the state of the quorum from the controller.
 ///
 /// # Errors
-/// No controller answers.
+/// Fails if no controller responds.
 pub(crate) async fn describe(shard: &Rc<Shard>) -> Result<Quorum, Refusal> {
     let asked = shard.on(ShardId(0), |there: Rc<Shard>| async move {
         match there.link() {
@@ -48,19 +48,20 @@ pub(crate) async fn describe(shard: &Rc<Shard>) -> Result<Quorum, Refusal> {
     asked.await.map_err(|gone| refused(gone.to_string()))?.map_err(refused)
 }
 
-/// Who is to belong to the quorum.
+/// A change to the quorum's membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// The coordinator `number@host:port` joins.
+    /// Adds the coordinator `id@host:port`.
     Join(String),
-    /// The coordinator with this number leaves.
+    /// Removes the coordinator with this id.
     Leave(u32),
 }
 
-/// Has the quorum change. It is under way when this returns.
+/// Starts a membership change, which may still be in progress on return.
 ///
 /// # Errors
-/// It is not possible, another cluster is meant, or no controller answers.
+/// Fails if `cluster_id` names another cluster, or the controller rejects the change or does not
+/// respond.
 pub(crate) async fn change(
     shard: &Rc<Shard>,
     cluster_id: Option<&str>,

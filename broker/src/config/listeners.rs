@@ -1,4 +1,5 @@
-//! `[[listeners]]` of a configuration file: where clients come in beside `kafka` and `native`, and what is asked of them there.
+//! The `[[listeners]]` section of the configuration file: client listeners in addition to `kafka`
+//! and `native`, and their security settings.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,128 +12,132 @@ use serde::Deserialize;
 
 use super::{ConfigError, parse_advertised};
 
-/// The longest name of a listener.
+/// Maximum length of a listener name.
 const NAME_BYTES_MAX: usize = 64;
-/// By how much clocks may differ, as in Kafka (`sasl.oauthbearer.clock.skew.seconds`).
+/// Allowed clock skew, as in Kafka's `sasl.oauthbearer.clock.skew.seconds`.
 const CLOCK_SKEW_S: i64 = 30;
-/// How often an address is asked for keys, as in Kafka (`sasl.oauthbearer.jwks.endpoint.refresh.ms`), and how often it may be.
+/// Default and minimum refresh interval of a JWKS endpoint. The default matches Kafka's
+/// `sasl.oauthbearer.jwks.endpoint.refresh.ms`.
 const JWKS_REFRESH_MS: u64 = 3_600_000;
 const JWKS_REFRESH_MS_MIN: u64 = 1_000;
-/// Names that have a meaning already.
+/// Listener names that are reserved for built-in listeners.
 const TAKEN: [&str; 3] = ["PLAINTEXT", "NATIVE", "CONTROLLER"];
 
-/// One listener as it stands in the file.
+/// One listener as written in the configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct FileListener {
-    /// Its name: clients that come by it are told where other brokers have a listener of this name.
+    /// The listener's name. Clients of this listener are given the other brokers' listeners with
+    /// the same name.
     pub name: String,
-    /// Where it listens, `HOST:PORT`.
+    /// The address to bind, as `HOST:PORT`.
     pub address: String,
-    /// For whom it is: Kafka clients, unless it says otherwise.
-    #[serde(default)]
+    /// The wire protocol served on this listener. Defaults to Kafka's.
+    #[serde(default, alias = "dialect")]
     pub dialect: Dialect,
-    /// What clients are told to connect to, `HOST:PORT`.
+    /// The address advertised to clients, as `HOST:PORT`.
     pub advertise: Option<String>,
-    /// How clients speak here.
+    /// The security protocol, as in Kafka's `security.protocol`.
     pub protocol: Protocol,
-    /// The certificate and those that lead to an authority, in PEM.
+    /// PEM file of the server's certificate chain.
     pub certificate: Option<PathBuf>,
-    /// The certificate's private key, in PEM.
+    /// PEM file of the certificate's private key.
     pub key: Option<PathBuf>,
-    /// Both of them in a key store of PKCS#12 instead.
+    /// A PKCS#12 key store, as an alternative to `certificate` and `key`.
     pub keystore: Option<PathBuf>,
-    /// A file with that store's password.
+    /// File that contains the key store's password.
     pub keystore_password_file: Option<PathBuf>,
-    /// Whether clients must show a certificate: `none`, `requested` or `required`.
+    /// Whether clients must present a certificate: `none`, `requested` or `required`.
     #[serde(default)]
     pub client_auth: FileClientAuth,
-    /// The authorities that sign clients' certificates, in PEM.
+    /// PEM file of the CAs that sign client certificates.
     pub client_ca: Option<PathBuf>,
-    /// Their certificate revocation lists, in PEM.
+    /// PEM file of the revocation lists of the client CAs.
     pub client_crl: Option<PathBuf>,
-    /// The cipher suites that are allowed, the most wanted first: Kafka's `ssl.cipher.suites`. By default all.
+    /// Allowed cipher suites in order of preference, as in Kafka's `ssl.cipher.suites`. Defaults to
+    /// all.
     #[serde(default)]
     pub cipher_suites: Vec<String>,
-    /// Which user a certificate stands for: Kafka's `ssl.principal.mapping.rules`.
+    /// Rules that map a client certificate to a principal, as in Kafka's
+    /// `ssl.principal.mapping.rules`.
     pub principal_mapping: Option<String>,
-    /// How clients may log in, by the names of SASL; by default all that is safe here.
+    /// Enabled SASL mechanisms. Defaults to SCRAM, plus PLAIN if the listener uses TLS.
     pub mechanisms: Option<Vec<Mechanism>>,
-    /// Whose tokens are believed, for OAUTHBEARER.
+    /// Token validation settings for OAUTHBEARER.
     pub oauth: Option<FileOauth>,
-    /// Lets anybody in from other machines, where there are neither logins nor certificates.
-    #[serde(default)]
+    /// Permits a non-loopback listener that requires neither SASL nor client certificates.
+    #[serde(default, alias = "allow-anybody")]
     pub allow_anybody: bool,
 }
 
-/// `[listeners.oauth]`.
+/// The `[listeners.oauth]` section of the configuration file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct FileOauth {
-    /// Where the keys are that sign tokens: a file, or an address that begins with `https://` or `http://`.
+    /// Location of the JWKS with the token signing keys: a file, or an `https://` or `http://` URL.
     pub jwks: String,
-    /// The authorities of that address, in PEM; by default the system's.
+    /// PEM file of the CAs trusted for the JWKS URL. Defaults to the system trust store.
     pub ca: Option<PathBuf>,
-    /// How often that address is asked, in milliseconds; an hour by default.
+    /// Refresh interval of the JWKS URL, in milliseconds. Defaults to one hour.
     pub refresh_ms: Option<u64>,
-    /// Who must have issued a token.
+    /// The required `iss` claim.
     pub issuer: Option<String>,
-    /// For whom it must be: one of these.
+    /// Accepted audiences. A token's `aud` claim must contain one of them.
     #[serde(default)]
     pub audience: Vec<String>,
-    /// The claim that names the user; `sub` by default.
+    /// The claim that contains the user name. Defaults to `sub`.
     pub subject_claim: Option<String>,
-    /// Believe tokens that this issuer has made for others.
+    /// Accept tokens from the issuer regardless of their audience.
     #[serde(default)]
     pub allow_any_audience: bool,
 }
 
-/// The protocol that a port speaks, inside TLS or not.
+/// The wire protocol served on a port, with or without TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dialect {
-    /// Apache Kafka's.
+    /// The Apache Kafka protocol.
     #[default]
     Kafka,
-    /// Our own, for the native client.
+    /// Corelog's native protocol.
     Native,
     /// HTTP: `/metrics` and `/health`.
     Admin,
 }
 
-/// Kafka's four ways to speak.
+/// Kafka's security protocols (`security.protocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Protocol {
-    /// Neither logins nor encryption.
+    /// No authentication and no encryption.
     Plaintext,
     /// TLS.
     Ssl,
-    /// Logins without encryption.
+    /// SASL authentication without encryption.
     SaslPlaintext,
-    /// Logins inside TLS.
+    /// SASL authentication over TLS.
     SaslSsl,
 }
 
-/// A way to log in.
+/// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub enum Mechanism {
-    /// The password itself: for TLS.
+    /// PLAIN (RFC 4616). Sends the password itself, so it should be used with TLS.
     #[serde(rename = "PLAIN")]
     Plain,
-    /// A proof of it.
+    /// SCRAM with SHA-256 (RFC 7677).
     #[serde(rename = "SCRAM-SHA-256")]
     ScramSha256,
-    /// The same with a longer hash.
+    /// SCRAM with SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
-    /// A token that somebody else has signed.
+    /// OAUTHBEARER (RFC 7628): a token signed by an identity provider.
     #[serde(rename = "OAUTHBEARER")]
     OauthBearer,
 }
 
 impl Mechanism {
-    /// Its name in SASL.
+    /// The mechanism's SASL name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -143,63 +148,63 @@ impl Mechanism {
     }
 }
 
-/// `client-auth`.
+/// The values of `client-auth`, as in Kafka's `ssl.client.auth`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FileClientAuth {
-    /// Clients are not asked for a certificate.
+    /// No client certificate is requested.
     #[default]
     None,
-    /// They may have none.
+    /// A client certificate is requested but optional.
     Requested,
-    /// They must have one.
+    /// A client certificate is required.
     Required,
 }
 
-/// One listener as it is meant.
+/// The validated configuration of one listener.
 #[derive(Debug, Clone)]
 pub struct ListenerConfig {
-    /// Its name in the cluster's metadata.
+    /// The listener's name in the cluster metadata.
     pub name: String,
-    /// Where it listens.
+    /// The address to bind.
     pub address: SocketAddr,
-    /// For whom it is.
+    /// The wire protocol served on this listener.
     pub dialect: Dialect,
-    /// What clients are told to connect to, when it differs.
+    /// The host and port advertised to clients, if different from `address`.
     pub advertise: Option<(String, u16)>,
-    /// How clients speak.
+    /// The security protocol.
     pub protocol: Protocol,
-    /// Its certificates, where it speaks TLS.
+    /// The certificate files, if the listener uses TLS.
     pub tls: Option<Files>,
-    /// Which user a client's certificate stands for.
+    /// Rules that map a client certificate to a principal.
     pub mapping: Rules,
-    /// How clients log in; none if they need not.
+    /// Enabled SASL mechanisms; empty if the listener does not use SASL.
     pub mechanisms: Vec<Mechanism>,
-    /// Whose tokens are believed.
+    /// Token validation settings, if OAUTHBEARER is enabled.
     pub oauth: Option<OauthConfig>,
 }
 
-/// Whose tokens are believed.
+/// Settings for validating OAUTHBEARER tokens.
 #[derive(Debug, Clone)]
 pub struct OauthConfig {
-    /// Where the keys are.
+    /// Location of the token signing keys.
     pub jwks: JwksSource,
-    /// The authorities of that address, if they are not the system's.
+    /// CAs trusted for the JWKS URL; `None` uses the system trust store.
     pub ca: Option<PathBuf>,
-    /// How often that address is asked.
+    /// Refresh interval of the JWKS URL.
     pub refresh_every: Duration,
-    /// What tokens must say.
+    /// The claims that a token must contain.
     pub expected: Expected,
 }
 
-/// Where the keys are that sign tokens.
+/// Location of the JWKS with the token signing keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JwksSource {
-    /// On this machine.
+    /// A local file.
     File(PathBuf),
-    /// At an address.
+    /// An HTTP or HTTPS URL.
     Http {
-        /// Whether it is asked inside TLS.
+        /// Whether the URL uses HTTPS.
         is_secure: bool,
         /// The host's name.
         host: String,
@@ -211,7 +216,7 @@ pub enum JwksSource {
 }
 
 impl JwksSource {
-    /// Reads an address or a path that begins in `folder`; nothing if it is an address without a host.
+    /// Parses a URL, or a path relative to `folder`. Returns `None` for an invalid URL.
     fn parse(text: &str, folder: &Path) -> Option<Self> {
         let (is_secure, rest) = match (text.strip_prefix("https://"), text.strip_prefix("http://"))
         {
@@ -258,22 +263,22 @@ impl FileOauth {
     }
 }
 
-/// Why a listener cannot be as the file has it.
+/// An invalid listener configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenerError {
-    /// One of its keys is missing, or has no place there.
+    /// A key is missing or conflicts with the listener's other settings.
     #[error("listener {name}: {reason}")]
     Unfit { name: String, reason: String },
-    /// Its rules for names cannot be used.
+    /// The principal mapping rules are invalid.
     #[error("listener {name}: {error}")]
     Mapping { name: String, error: RuleError },
-    /// What it advertises is no address.
+    /// The advertised address is not a valid `HOST:PORT`.
     #[error("listener {name}: {error}")]
     Address { name: String, error: ConfigError },
 }
 
 impl FileListener {
-    /// Where the certificate is, if there is to be one.
+    /// Returns the location of the server certificate, if one is configured.
     fn source(&self, folder: &Path) -> Result<Option<Source>, &'static str> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| folder.join(path));
         let (certificate, key) = (path(&self.certificate), path(&self.key));
@@ -286,16 +291,18 @@ impl FileListener {
                 Ok(Some(Source::Store { store, password }))
             }
             _ => Err(
-                "there is either a `certificate` with its `key`, or a `keystore` with its `keystore-password-file`",
+                "set either `certificate` and `key`, or `keystore` and `keystore-password-file`",
             ),
         }
     }
 
-    /// What the file means. `address` is where its [`address`](Self::address) is, and paths that are not absolute begin in
-    /// `folder`.
+    /// Validates the listener. `address` is the resolved [`address`](Self::address); relative paths
+    /// are resolved against `folder`.
     ///
     /// # Errors
-    /// In one line that names the listener and what is wrong with it.
+    /// Fails if the name is invalid or reserved, the TLS, SASL or OAuth settings are incomplete or
+    /// inconsistent, the mapping rules or advertised address cannot be parsed, or a non-loopback
+    /// listener has no authentication.
     pub fn meant(
         self,
         address: SocketAddr,
@@ -307,14 +314,14 @@ impl FileListener {
         let is_plain =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) {
-            return Err(unfit("a name has up to 64 letters, digits, '_', '-' and '.'"));
+            return Err(unfit("the name must have 1 to 64 characters from a-z, A-Z, 0-9, '_', '-' and '.'"));
         }
         if TAKEN.contains(&name.as_str()) {
-            return Err(unfit("this name is taken: `kafka` and `native` are always there"));
+            return Err(unfit("this name is reserved for a built-in listener"));
         }
         if self.client_crl.is_some() && self.client_auth == FileClientAuth::None {
             return Err(unfit(
-                "`client-crl` needs `client-auth`: no client is asked for a certificate",
+                "`client-crl` needs `client-auth`: without it no client certificate is requested",
             ));
         }
         let has_tls = matches!(self.protocol, Protocol::Ssl | Protocol::SaslSsl);
@@ -355,30 +362,30 @@ impl FileListener {
             (true, Some(named))
                 if self.dialect == Dialect::Admin && named != [Mechanism::Plain] =>
             {
-                return Err(unfit("HTTP knows passwords only: `mechanisms` is [\"PLAIN\"]"));
+                return Err(unfit("an admin listener supports only passwords: `mechanisms` must be [\"PLAIN\"]"));
             }
             (false, Some(_)) => {
                 return Err(unfit("`mechanisms` is for SASL_PLAINTEXT and SASL_SSL"));
             }
             (true, Some(named)) if named.is_empty() => {
-                return Err(unfit("`mechanisms` is empty, so no client could log in"));
+                return Err(unfit("`mechanisms` is empty, so no client could authenticate"));
             }
             (true, Some(named)) => named,
-            // A password that anybody can read is sent only where somebody has asked for that.
+            // PLAIN without TLS exposes the password, so it must be enabled explicitly.
             (true, None) if has_tls => {
                 vec![Mechanism::ScramSha512, Mechanism::ScramSha256, Mechanism::Plain]
             }
             (true, None) => vec![Mechanism::ScramSha512, Mechanism::ScramSha256],
         };
         if mechanisms.contains(&Mechanism::OauthBearer) != self.oauth.is_some() {
-            return Err(unfit("the mechanism OAUTHBEARER and `[listeners.oauth]` need each other"));
+            return Err(unfit("the mechanism OAUTHBEARER and `[listeners.oauth]` must be configured together"));
         }
         let oauth = self.oauth.map(|oauth| oauth.meant(folder)).transpose().map_err(unfit)?;
         let asks_who = has_logins || self.client_auth == FileClientAuth::Required;
         if !asks_who && !address.ip().is_loopback() && !self.allow_anybody {
             return Err(unfit(
                 "any client that reaches this address could read, write and delete everything: choose SASL, or SSL with \
-                 `client-auth = \"required\"`, or set `allow-anybody = true`",
+                 `client-auth = \"required\"`, or set `allow-anonymous = true`",
             ));
         }
         let mapping = Rules::parse(self.principal_mapping.as_deref().unwrap_or_default());

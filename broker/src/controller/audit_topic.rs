@@ -1,4 +1,4 @@
-//! The settings of the topic that holds the audit log, and what keeps clients from silencing it, whatever their rights are.
+//! Creates the audit log topic and prevents clients from disabling it, regardless of their ACLs.
 
 use std::rc::Rc;
 
@@ -13,10 +13,11 @@ use crate::shard::Shard;
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
-/// Creates it unless it is there, with a value of its own for every default by which records could be refused or removed.
+/// Creates the audit topic if it does not exist. Overrides every broker default that could cause
+/// records to be rejected or deleted.
 ///
 /// # Errors
-/// It cannot be created now.
+/// Fails if the topic cannot be created at the moment.
 pub(crate) async fn create(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode> {
     let configs = [
         ("cleanup.policy", "delete".to_owned()),
@@ -29,7 +30,7 @@ pub(crate) async fn create(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode> {
     topics::create_internal(shard, AUDIT, topic).await
 }
 
-/// No client creates it, or a topic that would stand in its way.
+/// Rejects a client's attempt to create the audit topic or a topic whose name collides with it.
 pub(super) fn check_creation(request: NewTopic) -> Result<NewTopic, Refusal> {
     if !topic_name::collide(&request.name, AUDIT) {
         return Ok(request);
@@ -38,14 +39,15 @@ pub(super) fn check_creation(request: NewTopic) -> Result<NewTopic, Refusal> {
     Err(Refusal { code: ErrorCode::InvalidTopicException, message })
 }
 
-/// A change of its settings must stay in it for long enough to be read.
+/// Restricts config changes on the audit topic, so that the audit record of a change is retained
+/// long enough to be read.
 pub(super) fn check_change(request: AlterConfigs) -> Result<AlterConfigs, Refusal> {
     let is_harmless = |operation: &ConfigOperation| match (operation.key.as_str(), operation.kind) {
         ("retention.ms", OperationKind::Set) => {
             let millis = operation.value.as_deref().and_then(|it| it.trim().parse::<i64>().ok());
             millis.is_some_and(|millis| millis == -1 || millis >= DAY_MS)
         }
-        // Tools set these while they move partitions.
+        // Reassignment tools set these while moving partitions.
         (key, _) => key.ends_with(".replication.throttled.replicas"),
     };
     let is_meant = matches!(&request.target, ConfigTarget::Topic(name) if name == AUDIT);
@@ -53,6 +55,6 @@ pub(super) fn check_change(request: AlterConfigs) -> Result<AlterConfigs, Refusa
         return Ok(request);
     }
     let message =
-        format!("Of '{AUDIT}' only retention.ms can be changed, incrementally, to a day or more.");
+        format!("For '{AUDIT}', only retention.ms can be changed, incrementally and to a day or more.");
     Err(Refusal { code: ErrorCode::PolicyViolation, message })
 }

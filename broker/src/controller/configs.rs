@@ -1,4 +1,4 @@
-//! Configs on behalf of a client: what is set, where, and changes to it; for both dialects.
+//! Describes and alters configs for clients of both the Kafka and the native protocol.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use crate::shard::settings;
 
 pub(crate) mod resource;
 
-/// The resource a client names by Kafka's number for its kind, and its name.
+/// Converts a Kafka resource type and name to a config target.
 pub(crate) fn target(kind: i8, name: &str) -> ConfigTarget {
     match kind {
         resource::TOPIC => ConfigTarget::Topic(name.to_owned()),
@@ -26,7 +26,7 @@ pub(crate) fn target(kind: i8, name: &str) -> ConfigTarget {
     }
 }
 
-/// Tells the operator which of the configs that were just set do nothing here.
+/// Logs which of the configs that were just set have no effect in Corelog.
 pub(crate) fn note_unused<'a>(set: impl Iterator<Item = &'a ConfigKey>) {
     let unused = set.filter_map(|key| match key.effect {
         Effect::None(why) => Some(format!("{} ({why})", key.name)),
@@ -38,7 +38,7 @@ pub(crate) fn note_unused<'a>(set: impl Iterator<Item = &'a ConfigKey>) {
     }
 }
 
-/// The config that an operation sets, if it is known.
+/// Returns the definition of the config that `operation` sets, if the key is known.
 fn set_key(target: &ConfigTarget, operation: &ConfigOperation) -> Option<&'static ConfigKey> {
     match (operation.kind, target) {
         (OperationKind::Delete, _) | (_, ConfigTarget::Other(..)) => None,
@@ -48,7 +48,8 @@ fn set_key(target: &ConfigTarget, operation: &ConfigOperation) -> Option<&'stati
     }
 }
 
-/// Changes configs; one result for each request. What was changed counts on every shard.
+/// Alters configs and returns one result per request. On return, the changes are in effect on every
+/// shard.
 pub(crate) async fn alter(
     shard: &Rc<Shard>,
     requests: Vec<AlterConfigs>,
@@ -85,10 +86,10 @@ async fn alter_any(
     }
 }
 
-/// Every config of a resource, also those nobody has set.
+/// Describes every config of a resource, including those left at their default.
 ///
 /// # Errors
-/// There is no such resource here.
+/// Fails if the resource is invalid, does not exist, or is another broker.
 pub(crate) fn describe(
     shard: &Shard,
     image: &Image,
@@ -124,7 +125,7 @@ pub(crate) fn describe(
         ConfigTarget::Group(name) => {
             Ok(layers.describe_group(image.configs(&Resource::Group(name.clone()))))
         }
-        // Nobody can have set anything there yet.
+        // Client metrics subscriptions cannot be configured yet.
         ConfigTarget::Other(resource::CLIENT_METRICS, _) => Ok(Vec::new()),
         ConfigTarget::Other(kind, _) => {
             refuse(ErrorCode::InvalidRequest, format!("Unsupported resource type: {kind}"))

@@ -1,4 +1,4 @@
-//! Requests that change metadata, on their way to the controller and back.
+//! Forwards metadata changes to the controller and converts failures to API errors.
 
 use std::rc::Rc;
 
@@ -12,54 +12,56 @@ use protocol::formats::FORMATS;
 use crate::shard::view::Node;
 use crate::shard::{Gone, Shard};
 
-/// Why a decided change did not take effect.
+/// Why a metadata change failed or could not be applied on this broker.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
-    /// What was decided contradicts what this broker knows.
+    /// The metadata records are inconsistent with this broker's image.
     #[error(transparent)]
     Unfit(#[from] ApplyError),
     /// A shard has stopped.
     #[error(transparent)]
     Gone(#[from] Gone),
-    /// What was agreed on cannot be noted in this broker's directory.
+    /// The cluster state could not be persisted in this broker's data directory.
     #[error("{0}")]
     Directory(String),
-    /// The cluster has agreed on formats that this program does not know.
+    /// The cluster uses a format level that this release does not support.
     #[error("the cluster's {0}")]
     Formats(String),
-    /// The controller of the cluster refuses.
+    /// The controller rejected the request.
     #[error(transparent)]
     Refused(Refusal),
-    /// Nobody can say what the cluster decides.
-    #[error("no controller answers: {0}")]
+    /// No controller is available, or the outcome of the request is unknown.
+    #[error("no response from the controller: {0}")]
     NoController(String),
-    /// The broker stops.
+    /// The broker is shutting down.
     #[error("the broker is stopping")]
     Stopping,
 }
 
-/// The reply to a request, given once what it changes is on disk and known to every shard.
+/// Sends a command to the controller and returns its reply once the change is durable and applied
+/// on every shard.
 ///
 /// # Errors
-/// Nothing was changed, or nobody can say whether it was; the refusal is what every item of the request is told.
+/// Fails if nothing was changed or the outcome is unknown. The error applies to every item of the
+/// request.
 pub(crate) async fn decide(shard: &Rc<Shard>, command: Command) -> Result<Reply, Refusal> {
     shard.decide(command).await.map_err(|error| refusal(&error))
 }
 
-/// What this broker knows of the cluster, brought up to date with the controller if something that a request names is missing:
-/// whoever has just made a topic by another broker may go on with it here.
+/// Returns the metadata image, first catching up with the controller if `has` is false for it. This
+/// lets a client use a topic right after creating it through another broker.
 pub(crate) async fn image_with(shard: &Rc<Shard>, has: impl Fn(&Image) -> bool) -> Rc<Image> {
     let image = shard.view.image();
     if has(&image) {
         return image;
     }
-    // It changes nothing, and is answered once all that was decided before is known here. If no controller answers, the request
-    // itself will be told.
+    // An empty command acts as a barrier: it returns once all earlier metadata is applied here. If
+    // no controller responds, the client's own request reports the error.
     let _answered = decide(shard, Command::Reassign(Vec::new())).await;
     shard.view.image()
 }
 
-/// What a client is told when the controller could not carry out a change. Kafka's own clients try again.
+/// Converts a failed change to an error for the client. Kafka's Java clients retry on these codes.
 fn refusal(error: &ChangeError) -> Refusal {
     let code = match error {
         ChangeError::Refused(refusal) => return refusal.clone(),
@@ -73,8 +75,8 @@ fn refusal(error: &ChangeError) -> Refusal {
     Refusal { code, message: error.to_string() }
 }
 
-/// What a client is told when the controller answered another question than was asked; that cannot be, unless the
-/// broker has a fault.
+/// The error returned when the controller's reply does not match the command, which indicates a
+/// bug.
 pub(crate) fn unexpected() -> Refusal {
     Refusal {
         code: ErrorCode::UnknownServerError,
@@ -82,7 +84,7 @@ pub(crate) fn unexpected() -> Refusal {
     }
 }
 
-/// What the cluster is told of this broker.
+/// Builds this broker's registration record.
 pub(crate) fn record_of(node: &Node, directory: [u8; 16]) -> BrokerRecord {
     BrokerRecord {
         broker: node.broker_id,
@@ -95,25 +97,27 @@ pub(crate) fn record_of(node: &Node, directory: [u8; 16]) -> BrokerRecord {
     }
 }
 
-/// Has the cluster agree on a key by which its brokers know each other, if this one wants to know them and there is none yet.
+/// Generates the cluster key with which brokers authenticate each other, if authorization is
+/// enabled and no key exists yet.
 ///
 /// # Errors
-/// It could not be written down, or the machine has no secrets to give.
+/// Fails if the system provides no random bytes or the controller cannot store the key.
 pub(crate) async fn agree_on_key(shard: &Rc<Shard>) -> Result<(), Refusal> {
     if shard.config.authorization.is_none() || shard.view.image().member_key().is_some() {
         return Ok(());
     }
     let key = shard.world.secret().map_err(|error| Refusal {
         code: ErrorCode::UnknownServerError,
-        message: format!("no secret can be made: {error}"),
+        message: format!("failed to generate a secret: {error}"),
     })?;
     decide(shard, Command::SetMemberKey(MemberKey(key))).await.map(drop)
 }
 
-/// Has the cluster agree on the features that it has not agreed on yet. The level of its formats is for operators to raise.
+/// Finalizes every feature that has no level yet. The format level is excluded, because only
+/// operators raise it.
 ///
 /// # Errors
-/// They could not be written down.
+/// Fails if the controller cannot store a feature level.
 pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), Refusal> {
     let image = shard.view.image();
     let undecided = |name: &str| name != FORMATS && image.feature(name).is_none();
@@ -123,7 +127,8 @@ pub(crate) async fn finalize_features(shard: &Rc<Shard>) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// Carries out what nothing stands against; one result for each item, in the order of the items.
+/// Passes the items that are `Ok` to `run` as one batch. Returns one result per item, in the
+/// original order.
 pub(crate) async fn carry_out<Q, T>(
     items: impl Iterator<Item = Result<Q, Refusal>>,
     run: impl AsyncFnOnce(Vec<Q>) -> Vec<Result<T, Refusal>>,

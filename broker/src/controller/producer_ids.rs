@@ -1,4 +1,5 @@
-//! Ids for idempotent producers: each shard draws blocks from the controller and hands them out one by one.
+//! Allocates ids for idempotent producers. Each shard reserves blocks from the controller and
+//! assigns their ids one at a time.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -16,32 +17,33 @@ use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 
-/// A shard's stock of ids that nobody has yet.
+/// A shard's block of unassigned producer ids.
 ///
-/// A block is written to the metadata log before its first id is given out and is not given back at a stop, so no
-/// restart can hand out an id again.
+/// A block is written to the metadata log before its first id is assigned and is never returned, so
+/// an id cannot be reused after a restart.
 pub(crate) struct ProducerIds {
     left: RefCell<Range<i64>>,
-    /// One block at a time, however many producers wait.
+    /// Allows one block request at a time, however many producers are waiting.
     turn: Semaphore,
     quota: Quota,
 }
 
-/// A minute's worth of ids may be drawn at once.
+/// The quota allows a burst of one minute's worth of ids.
 const BURST: Duration = Duration::from_secs(60);
 
 impl ProducerIds {
-    /// None yet. The broker's quota is shared out evenly.
+    /// Creates an empty allocator. The broker's quota is split evenly among the shards.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         let per_second = f64::from(config.limits.producer_ids_per_minute) / 60.0;
         let quota = Quota::new(per_second / config.shards.max(1) as f64, BURST);
         Self { left: RefCell::new(0..0), turn: Semaphore::new(1), quota }
     }
 
-    /// An id that no producer has had.
+    /// Returns a producer id that has never been used.
     ///
     /// # Errors
-    /// Too many were given out in the last minute; or the controller could not be asked for a block, or has no more.
+    /// Fails if the per-minute quota is exceeded, or if the controller is unreachable or has no ids
+    /// left.
     pub(crate) async fn next(&self, shard: &Rc<Shard>) -> Result<ProducerId, Refusal> {
         if let Err(wait) = self.quota.take(shard.world.now(), 1) {
             limits::reached(shard, Limit::ProducerIdRate);

@@ -1,4 +1,5 @@
-//! Topics on behalf of a client: create, delete, grow, and create on first use; for both dialects.
+//! Creates, deletes, expands and auto-creates topics for clients of both the Kafka and the native
+//! protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,7 +17,8 @@ use crate::controller::{audit_topic, configs};
 use crate::shard::Shard;
 use crate::shard::settings;
 
-/// Creates topics; one result for each request. What was created is there on every shard.
+/// Creates topics and returns one result per request. On return, the new topics are visible on
+/// every shard.
 pub(crate) async fn create(
     shard: &Rc<Shard>,
     requests: Vec<NewTopic>,
@@ -44,7 +46,8 @@ async fn create_any(
     }
 }
 
-/// Deletes topics; one result for each request. What was deleted is gone on every shard.
+/// Deletes topics and returns one result per request. On return, the topics are removed from every
+/// shard.
 pub(crate) async fn delete(
     shard: &Rc<Shard>,
     requests: Vec<DeleteTopic>,
@@ -57,7 +60,8 @@ pub(crate) async fn delete(
     }
 }
 
-/// Gives topics more partitions; one result for each request. They are there on every shard.
+/// Adds partitions to topics and returns one result per request. On return, the new partitions are
+/// visible on every shard.
 pub(crate) async fn grow(
     shard: &Rc<Shard>,
     requests: Vec<AddPartitions>,
@@ -71,15 +75,15 @@ pub(crate) async fn grow(
     }
 }
 
-/// Topics that could not be created on first use, and why.
+/// The error code of each topic whose auto-creation failed.
 pub(crate) type Failed = BTreeMap<String, ErrorCode>;
 
-/// Creates those of the named topics that are missing, if `auto.create.topics.enable` says so.
+/// Creates the named topics that do not exist, if `auto.create.topics.enable` is set.
 pub(crate) async fn create_missing(shard: &Rc<Shard>, names: &BTreeSet<&str>) -> Failed {
     let missing: Vec<String> = {
         let image = shard.view.image();
         let missing = names.iter().filter(|name| image.topic_id(name).is_none());
-        // Its readers are told that it is not there yet.
+        // The audit topic is never auto-created; its consumers get an unknown topic error.
         let missing = missing.filter(|name| **name != topic_name::AUDIT);
         let missing = missing.map(|name| (*name).to_owned()).collect();
         if !creates_on_use(shard, &image) {
@@ -101,15 +105,16 @@ pub(crate) async fn create_missing(shard: &Rc<Shard>, names: &BTreeSet<&str>) ->
     failed.filter_map(|(name, result)| Some((name, result.err()?.code))).collect()
 }
 
-/// Whether a topic comes into being when a client first asks for it.
+/// Returns the value of `auto.create.topics.enable`.
 pub(crate) fn creates_on_use(shard: &Shard, image: &Image) -> bool {
     settings::layers(shard, image).flag("auto.create.topics.enable")
 }
 
-/// Why a topic is not there.
+/// Returns the error code for a topic that does not exist.
 ///
-/// What may pass is told as "unknown", as Apache Kafka does: a quota that is used up, no controller at the moment, too
-/// few brokers for the replicas. Clients ask again then; librdkafka gives its records up at once at any other code.
+/// As in Apache Kafka, transient failures (quota exceeded, no controller, too few brokers for the
+/// replication factor) are reported as an unknown topic, which clients retry. librdkafka fails its
+/// records immediately on any other code.
 pub(crate) fn missing_code(name: &str, failed: &Failed) -> ErrorCode {
     let may_pass = |code: ErrorCode| {
         code.retriable()
@@ -123,10 +128,10 @@ pub(crate) fn missing_code(name: &str, failed: &Failed) -> ErrorCode {
     }
 }
 
-/// How an internal topic is made when it is first needed.
+/// Settings with which an internal topic is created on first use.
 pub(crate) struct InternalTopic<'a> {
     pub(crate) partitions: i32,
-    /// Fewer if there are fewer brokers.
+    /// The replication factor, capped at the number of brokers.
     pub(crate) replicas: i16,
     pub(crate) configs: &'a [(&'a str, String)],
 }
@@ -134,7 +139,8 @@ pub(crate) struct InternalTopic<'a> {
 /// Creates an internal topic if it does not exist yet.
 ///
 /// # Errors
-/// It cannot be created now.
+/// Returns `CoordinatorNotAvailable` if creation fails or a concurrent request created the topic
+/// first.
 pub(crate) async fn create_internal(
     shard: &Rc<Shard>,
     name: &str,
@@ -154,10 +160,10 @@ pub(crate) async fn create_internal(
     };
     match create_any(shard, vec![new], Mode::Apply).await.pop() {
         Some(Ok(topic)) => Ok(topic.id),
-        // Another request was faster, or it cannot be made now; either way the client comes again.
+        // Either a concurrent request won or creation failed; in both cases the client retries.
         Some(Err(refusal)) => {
             if refusal.code != ErrorCode::TopicAlreadyExists {
-                tracing::error!(topic = name, %refusal, "internal topic cannot be created");
+                tracing::error!(topic = name, %refusal, "failed to create an internal topic");
             }
             Err(ErrorCode::CoordinatorNotAvailable)
         }

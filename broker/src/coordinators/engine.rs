@@ -1,21 +1,22 @@
-//! Runs state machines that live in partitions of internal topics.
+//! The coordinator runtime: runs state machines that are stored in partitions of internal topics.
 //!
-//! The state of such a machine is what the records of its partition say: whoever leads the partition reads them
-//! ([`loader`]) and serves the machine; each change is a record first ([`writer`]), and counts once that is committed; and
-//! a machine is woken when it asked to be ([`timers`]). So a crash, or another leader, takes nothing back that anybody
-//! was told. Kafka calls this the coordinator runtime.
+//! The state of a machine is defined by the records of its partition. The partition leader replays
+//! them ([`loader`]) and then serves requests. Every change is written as a record ([`writer`]) and
+//! takes effect once that record is committed. Machines schedule their own timeouts ([`timers`]). A
+//! crash or a leader change therefore never loses state that was acknowledged to a client.
 //!
 //! ```text
-//! server/kafka/<api>.rs ─▶ at_home ─▶ Home ─▶ the machine decides ─▶ Writer ─▶ partition
-//!                          (a hop)   (one partition)                  │
-//!                                                                     └─▶ Machine::settle, once the records are committed
+//! server/kafka/<api>.rs ─▶ with_coordinator ─▶ CoordinatorPartition ─▶ state machine ─▶ Writer
+//!                          (cross-shard hop)                                             │
+//!         StateMachine::complete_write, once the records are committed ◀── partition ◀───┘
 //! ```
 //!
-//! A machine brings what it is told and what it wants (its own pure code), how its records are read, and what follows from
-//! a write. Consumer groups are one ([`super::groups`]), transactions another ([`super::transactions`]).
+//! A state machine supplies its own pure logic, the decoding of its records, and the handling of
+//! completed writes. Examples are the group coordinator ([`super::groups`]) and the transaction
+//! coordinator ([`super::transactions`]).
 //!
-//! Records that a producer's transaction writes to a machine's partition are given to the machine as such, and so is the
-//! transaction's end, in the order of the log: when they are written, and when they are read again.
+//! Transactional records and transaction markers in the partition are passed to the state machine
+//! as such, in log order, both when they are written and when they are replayed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,9 +40,9 @@ pub(crate) mod writer;
 
 pub(crate) use state_machines::Now;
 
-/// How long a partition that cannot be read is left alone before it is tried again.
+/// Delay before retrying to load a partition that could not be read.
 const LOAD_AGAIN: Duration = Duration::from_secs(5);
-/// How long a log that has lost records waits for an in-sync replica that has them to take over.
+/// How long a leader whose log has lost records waits for an intact in-sync replica to take over.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(60);
 
 /// A record that was read from an internal topic.
@@ -55,66 +56,68 @@ pub(crate) struct StoredRecord<'a> {
     pub(crate) topic_id: Option<TopicId>,
 }
 
-/// All that one partition of an internal topic says, and what decides about it.
+/// The state stored in one partition of an internal topic, and the logic that updates it.
 ///
-/// Its methods borrow what they need inside, never across an await.
+/// Implementations use interior mutability and never hold a borrow across an await.
 pub(crate) trait Machine: Sized + 'static {
-    /// The internal topic.
+    /// The name of the internal topic.
     const TOPIC: &'static str;
 
-    /// What follows once records are committed.
+    /// The action to perform once a write has been committed or has failed.
     type Then: 'static;
 
-    /// What can be woken: the name of a group, or of a transaction.
+    /// The key of a timer: a group ID or a transactional ID.
     type Key: Clone + Ord + 'static;
 
-    /// The partitions of this kind that a shard leads.
+    /// Returns the partitions of [`Self::TOPIC`] that `shard` leads.
     fn homes(shard: &Shard) -> &Homes<Self>;
 
-    /// The records are about to be read from the first on, perhaps not for the first time: nothing is known.
+    /// Discards all state. Called before each attempt to replay the partition from its first
+    /// record.
     fn clear(&self);
 
-    /// Applies one record. One that cannot be read is passed over, with an error in the log: it must not keep the others
-    /// from their work.
+    /// Applies one record. A record that cannot be decoded is logged and skipped, so that it does
+    /// not make the rest of the partition unavailable.
     fn replay(&self, record: StoredRecord<'_>, now: Now);
 
-    /// The same for a record that a producer wrote in a transaction: it counts if and when that is committed. Only machines
-    /// whose partitions clients write to in this way are ever told.
+    /// Applies a transactional record, which takes effect only if its transaction commits. Called
+    /// only for topics that clients can write to transactionally.
     fn replay_pending(&self, _producer: i64, record: StoredRecord<'_>, _now: Now) {
         let key = record.key;
-        tracing::error!(topic = Self::TOPIC, ?key, "a record of a transaction that cannot be here");
+        tracing::error!(topic = Self::TOPIC, ?key, "unexpected transactional record in internal topic; record ignored");
     }
 
-    /// The transaction of a producer has ended.
+    /// Applies a transaction marker: the producer's transaction was committed or aborted.
     fn replay_end(&self, _producer: i64, _committed: bool, _now: Now) {}
 
-    /// Every record was read: the machine is served from here on, and sets its timers.
+    /// Called after the last record has been replayed and before requests are served. The state
+    /// machine sets its timers here.
     fn loaded(home: &Home<Self>, shard: &Shard, now: Now);
 
-    /// Carries out what follows from records that are committed, or could not be written.
+    /// Runs the completion of a write that was committed or has failed.
     fn settle(home: &Home<Self>, shard: &Shard, then: Self::Then, outcome: Result<(), ErrorCode>);
 
-    /// The time has come for which a timer was set.
+    /// Called when the timer for `key` fires.
     fn wake(home: &Rc<Home<Self>>, shard: &Rc<Shard>, key: &Self::Key);
 
-    /// Tidies up now and then, until the partition is given up.
+    /// Runs periodic cleanup until the partition is closed.
     fn tend(home: &Rc<Home<Self>>, shard: &Rc<Shard>) -> impl Future<Output = ()>;
 
-    /// Another broker leads the partition, or this one stops: clients that wait are sent away.
+    /// Fails all pending requests, because leadership has moved or this broker is stopping.
     fn close(&self);
 }
 
-/// Whether a machine can be asked.
+/// Whether a state machine can serve requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Its records are being read.
+    /// The partition's records are being replayed.
     Loading,
     Serving,
-    /// The partition is led elsewhere.
+    /// This broker no longer leads the partition.
     Closed,
 }
 
-/// One partition of an internal topic that is led here, and the machine that lives in it.
+/// A partition of an internal topic that this shard leads, together with its state machine.
 pub(crate) struct Home<M: Machine> {
     pub(crate) partition: Rc<Partition>,
     pub(crate) machine: M,
@@ -124,9 +127,9 @@ pub(crate) struct Home<M: Machine> {
 }
 
 impl<M: Machine> Home<M> {
-    /// Takes a partition over: its records are read, then the machine is served until [`Self::close`].
+    /// Starts loading the partition, then serves the state machine until [`Self::close`] is called.
     fn open(shard: &Rc<Shard>, partition: Rc<Partition>, machine: M) -> Rc<Self> {
-        // A new partition has nothing to load, and no client has to wait for that.
+        // An empty partition has nothing to load, so it can serve requests immediately.
         let is_new = partition.log.log_end_offset() == partition.log.log_start_offset();
         let home = Rc::new(Self {
             partition,
@@ -154,11 +157,13 @@ impl<M: Machine> Home<M> {
         self.writer.run(&shard, self.partition.id, settle).await;
     }
 
-    /// Reads the records; false if the partition was given up before that came to an end.
+    /// Replays the partition's records. Returns `false` if the partition was closed, or the broker
+    /// began to stop, before loading finished.
     async fn load(&self, shard: &Rc<Shard>) -> bool {
         let began = shard.world.now();
         loop {
-            // Whatever an earlier leader has acknowledged is committed by then.
+            // After this wait, the high watermark covers everything that earlier leaders
+            // acknowledged.
             self.partition.until_current().await;
             let end = Offset::new(self.partition.high_watermark()).unwrap_or_default();
             self.machine.clear();
@@ -171,7 +176,8 @@ impl<M: Machine> Home<M> {
                     self.machine.replay_end(producer, committed, now);
                 }
             };
-            // A machine that has forgotten a transaction would leave it open for ever.
+            // Skip lost records only as a last resort: a transaction whose state is lost would stay
+            // open forever.
             let skips_lost = !self.partition.counts_on_others()
                 || shard.world.now().since(began) > TAKE_OVER_MAX;
             let loaded = loader::load(shard, &self.partition.log, end, skips_lost, replay).await;
@@ -188,7 +194,7 @@ impl<M: Machine> Home<M> {
                     return true;
                 }
                 Err(reason) => {
-                    tracing::error!(topic = M::TOPIC, %partition, reason, "partition cannot be loaded; retrying");
+                    tracing::error!(topic = M::TOPIC, %partition, reason, "failed to load internal topic partition; retrying");
                     let stop = shard.world.stopping();
                     if shard.world.timeout(LOAD_AGAIN, stop).await.is_ok() {
                         return false;
@@ -198,7 +204,7 @@ impl<M: Machine> Home<M> {
         }
     }
 
-    /// Clients that wait are sent away, and nothing is written any more.
+    /// Fails pending requests and stops all writes and timers.
     pub(crate) fn close(&self) {
         self.phase.set(Phase::Closed);
         self.writer.close();
@@ -206,10 +212,11 @@ impl<M: Machine> Home<M> {
         self.timers.close();
     }
 
-    /// Whether the machine can be asked now.
+    /// Checks that the state machine can serve requests.
     ///
     /// # Errors
-    /// What clients are told; they try again.
+    /// `CoordinatorLoadInProgress` while loading and `NotCoordinator` after closing. Clients retry
+    /// both.
     pub(crate) fn check_serving(&self) -> Result<(), ErrorCode> {
         match self.phase.get() {
             Phase::Loading if mutation::on(Bug::ServeWhileLoading) => Ok(()),
@@ -219,11 +226,11 @@ impl<M: Machine> Home<M> {
         }
     }
 
-    /// Whether this is still the place to ask. A process that stood still may have been replaced without having heard of it
-    /// yet, and what it remembers is old.
+    /// Checks that this broker's leadership is still valid. A process that was paused may have been
+    /// replaced as leader before receiving the metadata update, so its state may be stale.
     ///
     /// # Errors
-    /// What clients are told; they ask who is in charge.
+    /// `NotCoordinator` if leadership is in doubt. The client then sends FindCoordinator again.
     fn check_standing(&self, shard: &Shard) -> Result<(), ErrorCode> {
         if self.partition.is_in_doubt(shard) && !mutation::on(Bug::StaleLeaderServes) {
             return Err(ErrorCode::NotCoordinator);
@@ -235,19 +242,20 @@ impl<M: Machine> Home<M> {
         self.phase.get() == Phase::Closed
     }
 
-    /// Queues records; [`Machine::settle`] is called when they are committed, or at once if they are refused.
+    /// Queues records for writing. [`StateMachine::complete_write`] is called once they are
+    /// committed, or immediately if the writer rejects them.
     pub(crate) fn write(&self, shard: &Shard, records: Records, then: M::Then) {
         self.write_as(shard, Kind::Own, records, then);
     }
 
-    /// The same for what is written in a producer's name.
+    /// Like [`Self::write`], but `kind` can attribute the write to a producer's transaction.
     pub(crate) fn write_as(&self, shard: &Shard, kind: Kind, records: Records, then: M::Then) {
         if let Err((code, then)) = self.writer.put(kind, records, then) {
             M::settle(self, shard, then, Err(code));
         }
     }
 
-    /// Wakes `key` at `at`, if that is earlier than its `timer` says so far.
+    /// Schedules `key` for `at`, unless `timer` is already set to fire by then.
     pub(crate) fn set_timer(&self, key: &M::Key, timer: &mut Timer, at: Nanos) {
         self.timers.set(key, timer, at);
     }
@@ -263,7 +271,8 @@ impl<M: Machine> Default for Homes<M> {
 }
 
 impl<M: Machine> Homes<M> {
-    /// A partition is led here from now on: `machine` is loaded from it and served.
+    /// Called when this shard becomes the partition's leader: loads `machine` from the partition
+    /// and serves it.
     pub(crate) fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>, machine: M) {
         let index = partition.id.index;
         let home = Home::open(shard, partition, machine);
@@ -272,7 +281,7 @@ impl<M: Machine> Homes<M> {
         }
     }
 
-    /// Another broker leads this partition from now on.
+    /// Closes the partition because another broker has become its leader.
     pub(crate) fn resign(&self, partition: PartitionIndex) {
         let home = self.0.borrow_mut().remove(&partition);
         if let Some(home) = home {
@@ -280,7 +289,7 @@ impl<M: Machine> Homes<M> {
         }
     }
 
-    /// The broker stops.
+    /// Closes all partitions because the broker is stopping.
     pub(crate) fn stop(&self) {
         for home in self.all() {
             home.close();
@@ -291,10 +300,11 @@ impl<M: Machine> Homes<M> {
         self.0.borrow().values().map(Rc::clone).collect()
     }
 
-    /// The home of a partition.
+    /// Returns the coordinator partition with the given index.
     ///
     /// # Errors
-    /// It is not led here, or still being read.
+    /// `NotCoordinator` if this shard does not lead it, `CoordinatorLoadInProgress` if it is still
+    /// loading.
     pub(crate) fn get(&self, index: PartitionIndex) -> Result<Rc<Home<M>>, ErrorCode> {
         let home = self.0.borrow().get(&index).map(Rc::clone);
         let home = home.ok_or(ErrorCode::NotCoordinator)?;
@@ -303,8 +313,8 @@ impl<M: Machine> Homes<M> {
     }
 }
 
-/// The partition of the machine's topic that `key` (a group, a transactional id) belongs to, as Kafka has it; none while
-/// there is no such topic.
+/// Maps `key` (a group ID or transactional ID) to a partition of the state machine's topic, using
+/// Kafka's hash. Returns `None` if the topic does not exist yet.
 pub(crate) fn partition_of<M: Machine>(shard: &Shard, key: &str) -> Option<TopicPartition> {
     let image = shard.view.image();
     let topic = image.topic_by_name(M::TOPIC)?;
@@ -313,10 +323,12 @@ pub(crate) fn partition_of<M: Machine>(shard: &Shard, key: &str) -> Option<Topic
     Some(TopicPartition { topic: topic.id, index: PartitionIndex::new(index)? })
 }
 
-/// Runs `work` on the shard that leads the partition of `key`.
+/// Runs `work` on the shard that leads the partition for `key`.
 ///
 /// # Errors
-/// That of `work`, or what a client is told that asks the wrong broker or too early.
+/// `NotCoordinator` if this broker does not lead the partition, `CoordinatorLoadInProgress` while
+/// it is loading, `CoordinatorNotAvailable` if the shard has stopped, or the error returned by
+/// `work`.
 pub(crate) async fn at_home<M, T, W, F>(
     shard: &Rc<Shard>,
     key: &str,
@@ -342,10 +354,10 @@ where
     asked.await.map_err(|_gone| ErrorCode::CoordinatorNotAvailable)?
 }
 
-/// Runs `work` on every home of every shard and gives what each gives.
+/// Runs `work` on every coordinator partition of every shard and collects the results.
 ///
 /// # Errors
-/// The code of the first home that cannot be asked now.
+/// The error of the first partition that is loading or closed, or whose shard has stopped.
 pub(crate) async fn at_all_homes<M, T, W>(shard: &Rc<Shard>, work: W) -> Result<Vec<T>, ErrorCode>
 where
     M: Machine,

@@ -1,11 +1,12 @@
-//! The consumer groups whose homes are on this shard.
+//! The group coordinator: manages the groups whose `__consumer_offsets` partition this shard leads.
 //!
-//! A group lives where its partition of the internal topic `__consumer_offsets` lives: the shard that owns the
-//! partition answers for its groups, and everything that must survive is a record in it, in Kafka's own format. So a
-//! restart, or another owner, reads the partition and knows what was known.
+//! Each group maps to one partition of `__consumer_offsets`. The shard that owns the partition
+//! serves the group's requests, and all durable state is stored in the partition in Kafka's record
+//! format. After a restart or a leader change, the state is rebuilt by replaying the partition.
 //!
-//! How they are loaded, written and woken is the same for every machine of this kind: [`engine`]. What a group is, its own
-//! machine decides ([`home::Kind`]). A group of another kind gets one beside [`classic`], and shares all of the rest.
+//! Loading, writing and timers are provided by [`engine`]. Each group type has its own state
+//! machine ([`state::GroupKind`]); a new type adds a module beside [`classic`] and shares
+//! everything else.
 
 use std::rc::Rc;
 
@@ -40,7 +41,7 @@ mod streams_members;
 
 pub(crate) use admin::{Listed, Seen, delete, describe, describe_consumer, list};
 pub(crate) use consumer::{
-    AWAY, Assignor, Described as DescribedConsumer, DescribedMember, LEAVE, Partitions, Refusal,
+    AWAY, Assignor, Described as ConsumerGroupDescription, DescribedMember, LEAVE, Partitions, Refusal,
     Told, by_topic, compile_expression, partitions,
 };
 pub(crate) use consumers::{HeartbeatRequest, heartbeat as consumer_heartbeat};
@@ -55,31 +56,31 @@ pub(crate) use share_members::{
 };
 
 pub(crate) use streams::{
-    Beat as StreamsBeat, Described as DescribedStreams, Person as StreamsPerson, Tasks,
-    Told as StreamsTold, Topology, from_ids, to_ids,
+    Beat as StreamsHeartbeat, Described as StreamsGroupDescription, Person as StreamsMemberDescription, Tasks,
+    Told as StreamsHeartbeatResult, Topology, from_ids, to_ids,
 };
 pub(crate) use streams_members::{describe as describe_streams, heartbeat as streams_heartbeat};
 
-/// The topic that holds the groups' records.
+/// The internal topic that stores group metadata and committed offsets.
 pub(crate) const TOPIC: &str = "__consumer_offsets";
 
-/// The groups of one shard.
+/// The group coordinator of one shard.
 pub(crate) struct Groups {
     pub(crate) settings: Rc<Settings>,
     homes: Homes<GroupsOf>,
 }
 
 impl Groups {
-    /// None yet.
+    /// Creates a group coordinator that leads no partitions.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self { settings: Rc::new(Settings::new(config)), homes: Homes::default() }
     }
 
-    /// Writes down in a partition of [`TOPIC`] that a producer's transaction has ended. The answer comes once that is on every
-    /// replica that counts.
+    /// Writes a transaction marker to a partition of [`TOPIC`]. The returned receiver completes
+    /// once all in-sync replicas have the marker.
     ///
     /// # Errors
-    /// The partition is not led here, or still being read.
+    /// This shard does not lead the partition, or is still loading it.
     pub(crate) fn end_transaction(
         &self,
         shard: &Shard,
@@ -89,7 +90,7 @@ impl Groups {
         Ok(self.homes.get(partition)?.end_transaction(shard, end))
     }
 
-    /// How many groups are known here.
+    /// Returns the number of groups on this shard.
     pub(crate) fn len(&self) -> usize {
         self.homes.all().iter().map(|home| home.machine.groups.borrow().len()).sum()
     }
@@ -100,38 +101,39 @@ impl InternalTopicHandler for Groups {
         TOPIC
     }
 
-    /// A partition of [`TOPIC`] is led here from now on: its groups are loaded and served.
+    /// Called when this shard becomes the leader of a partition of [`TOPIC`]: loads and serves its
+    /// groups.
     fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
         self.homes.lead(shard, partition, GroupsOf::new(&self.settings));
     }
 
-    /// Another broker leads this partition of [`TOPIC`] from now on.
+    /// Unloads a partition of [`TOPIC`] because another broker has become its leader.
     fn resign(&self, partition: PartitionIndex) {
         self.homes.resign(partition);
     }
 
-    /// What was read of a topic that is gone counts no more.
+    /// Deletes the committed offsets of a deleted topic.
     fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
         for home in self.homes.all() {
             expire::forget_topic(&home, shard, &topic.name);
         }
     }
 
-    /// The broker stops: clients that wait are sent away.
+    /// Fails all pending requests because the broker is stopping.
     fn stop(&self) {
         self.homes.stop();
     }
 }
 
-/// The partition of [`TOPIC`] that a group belongs to; none while there is no such topic.
+/// Returns the partition of [`TOPIC`] for a group, or `None` if the topic does not exist yet.
 pub(crate) fn partition_of(shard: &Shard, group: &str) -> Option<TopicPartition> {
     engine::partition_of::<GroupsOf>(shard, group)
 }
 
-/// Creates [`TOPIC`] if this is the first time that it is needed.
+/// Creates [`TOPIC`] on first use.
 ///
 /// # Errors
-/// It cannot be created now.
+/// The topic does not exist and the controller cannot create it at the moment.
 pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode> {
     let settings = &shard.groups.settings;
     let configs = [
@@ -144,7 +146,8 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
         .await
 }
 
-/// Finds a group, or makes one that nobody has heard of if there is room.
+/// Creates an empty group unless it exists. Fails if the shard already has the maximum number of
+/// groups.
 fn find_or_make(shard: &Shard, home: &Home, id: &str) -> Result<(), ErrorCode> {
     if home.machine.groups.borrow().contains_key(id) {
         return Ok(());

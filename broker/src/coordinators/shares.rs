@@ -1,16 +1,18 @@
-//! Share groups (KIP-932): more workers than partitions, and an acknowledgement for each record.
+//! Share groups (KIP-932): queue semantics, with more consumers than partitions and per-record
+//! acknowledgement.
 //!
 //! ```text
-//!            heartbeats                         groups: who is a member, and which partitions it reads
-//! member ─┤                                       (state-machines/src/groups/share.rs, as for any group)
-//!            ShareFetch, ShareAcknowledge       sessions ─▶ SharePartition, on the core that leads the partition
-//!                                                             │ window: who has which records (pure)
-//!                                                             ▼ what must survive, one write at a time
-//!                                               keeper ─▶ states: `__share_group_state`, on the state engine
+//!            heartbeats                     group coordinator: membership and assignment
+//! member ─┤                                   (coordinators/groups/share.rs, as for any group)
+//!            ShareFetch, ShareAcknowledge   sessions ─▶ SharePartition, on the leader's shard
+//!                                                         │ window: in-flight records (pure)
+//!                                                         ▼ durable state, one write at a time
+//!                                        persister ─▶ states: `__share_group_state`
 //! ```
-//! The core that owns a partition also owns what its groups know of it, so nothing is locked. A partition that no member
-//! reads costs nothing: its window is made when the first one asks, and forgotten when the last one has left and no
-//! record rests.
+//!
+//! The shard that owns a partition also owns its share-partitions, so no locks are needed. A
+//! partition that no member consumes costs nothing: its window is created by the first fetch, and
+//! dropped when the last member has left and no record is in redelivery backoff.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -56,32 +58,32 @@ pub(crate) use sessions::{Changes, FIRST, LAST, Turn, Who};
 pub(crate) use states::{Key, TOPIC};
 pub(crate) use window::{Acquired, Kept, Wrong};
 
-/// Windows that may stand on one shard.
+/// Maximum number of share-partitions on one shard.
 const PARTITIONS_MAX: usize = 100_000;
 
-/// Groups whose settings are remembered.
+/// Maximum number of groups whose settings are cached.
 const GROUPS_KNOWN_MAX: usize = 10_000;
 
-/// What groups have settled, by their names, in one version of the metadata.
+/// A metadata version, and the settings of groups at that version, by group ID.
 type Known = (Offset, BTreeMap<Arc<str>, Rc<GroupSettings>>);
 
-/// The share groups' part of one shard.
+/// The share group state of one shard.
 pub(crate) struct Shares {
     pub(crate) settings: Settings,
     homes: Homes<StatesOf>,
     partitions: RefCell<BTreeMap<Key, Rc<SharePartition>>>,
     sessions: RefCell<Sessions>,
     timers: Timers<Key>,
-    /// What groups have settled, in this version of the metadata.
+    /// The cached settings of each group.
     group_settings: RefCell<Known>,
     /// Bytes of responses that wait for a slow share coordinator instead of holding fetch memory.
     stalled_memory: Semaphore,
-    /// Whether anybody waits for the timers.
+    /// Whether the timer task has been spawned.
     runs: Cell<bool>,
 }
 
 impl Shares {
-    /// None yet.
+    /// Creates the state of a shard with no share-partitions or sessions.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self {
             settings: Settings::new(config),
@@ -95,10 +97,12 @@ impl Shares {
         }
     }
 
-    /// What a group knows of a partition that is led here; its state is read if that was not done yet.
+    /// Returns the share-partition for `key`, opening it and starting to load its state if
+    /// necessary.
     ///
     /// # Errors
-    /// The partition is not led here, or there are too many already.
+    /// This shard does not lead the partition, the topic is internal, or the shard has too many
+    /// share-partitions.
     fn find(&self, shard: &Rc<Shard>, key: &Key) -> Result<Rc<SharePartition>, ErrorCode> {
         let partition = shard.partition(key.partition);
         let partition = partition.ok_or_else(|| shard.view.absent(key.partition))?;
@@ -134,12 +138,13 @@ impl Shares {
         Ok(share)
     }
 
-    /// The same, if anybody reads it.
+    /// Returns the share-partition for `key` if it is open.
     fn known(&self, key: &Key) -> Option<Rc<SharePartition>> {
         self.partitions.borrow().get(key).map(Rc::clone)
     }
 
-    /// Forgets what a group knows of a partition, if no member reads it and all is written: the next one reads it again.
+    /// Drops a share-partition that has no members and nothing left to write. The next fetch
+    /// reloads its state.
     fn tidy(&self, share: &Rc<SharePartition>) {
         let mut partitions = self.partitions.borrow_mut();
         if share.is_idle()
@@ -149,7 +154,7 @@ impl Shares {
         }
     }
 
-    /// What a group has settled, as it counts now.
+    /// Returns the current settings of a group.
     pub(crate) fn settings_of(&self, shard: &Shard, group: &Arc<str>) -> Rc<GroupSettings> {
         let image = shard.view.image();
         let mut known = self.group_settings.borrow_mut();
@@ -164,19 +169,20 @@ impl Shares {
         settings
     }
 
-    /// How many states live here, how many windows, and how many sessions.
+    /// Returns the numbers of stored states, open share-partitions and share sessions on this
+    /// shard.
     pub(crate) fn counts(&self) -> [usize; 3] {
         let states = self.homes.all().iter().map(|home| home.len()).sum();
         [states, self.partitions.borrow().len(), self.sessions.borrow().len()]
     }
 
-    /// How many records members have now.
+    /// Returns the number of records that members have currently acquired.
     pub(crate) fn acquired(&self) -> i64 {
         let partitions = self.partitions.borrow();
         partitions.values().filter_map(|one| one.look(window::Window::acquired)).sum()
     }
 
-    /// Records that are not finished, in all partitions that groups read here now.
+    /// Returns the number of unfinished records in all open share-partitions of this shard.
     pub(crate) fn lag(&self) -> i64 {
         let lag = |one: &Rc<SharePartition>| {
             let kept = one.look(window::Window::keep)?;
@@ -191,17 +197,18 @@ impl InternalTopicHandler for Shares {
         TOPIC
     }
 
-    /// A partition of [`TOPIC`] is led here from now on: its states are loaded and served.
+    /// Called when this shard becomes the leader of a partition of [`TOPIC`]: loads and serves its
+    /// share-partition states.
     fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
         self.homes.lead(shard, partition, StatesOf::default());
     }
 
-    /// Another broker leads this partition of [`TOPIC`] from now on.
+    /// Unloads a partition of [`TOPIC`] because another broker has become its leader.
     fn resign(&self, partition: PartitionIndex) {
         self.homes.resign(partition);
     }
 
-    /// A topic is gone, and what groups knew of it.
+    /// Deletes all share-partitions and stored states of a deleted topic.
     fn topic_deleted(&self, shard: &Shard, topic: &Topic) {
         self.partitions.borrow_mut().retain(|key, _| key.partition.topic != topic.id);
         for home in self.homes.all() {
@@ -209,17 +216,17 @@ impl InternalTopicHandler for Shares {
         }
     }
 
-    /// The broker stops.
+    /// Stops the timers and the share coordinator because the broker is stopping.
     fn stop(&self) {
         self.timers.close();
         self.homes.stop();
     }
 }
 
-/// Forgets how far a group has come in partitions; it has no members.
+/// Deletes an empty group's stored state for `partitions`.
 ///
 /// # Errors
-/// That cannot be written now.
+/// The share coordinator is not available or the write fails.
 pub(crate) async fn forget(
     shard: &Rc<Shard>,
     group: &str,
@@ -228,7 +235,7 @@ pub(crate) async fn forget(
     for partition in partitions {
         let key = Key { group: Arc::from(group), partition: *partition };
         match keeper::forget(shard, &key).await {
-            // States go with their topics.
+            // The state of a deleted topic is deleted with it.
             Err(ErrorCode::UnknownTopicId)
                 if shard.view.image().topic(partition.topic).is_none() => {}
             forgotten => forgotten?,
@@ -237,10 +244,10 @@ pub(crate) async fn forget(
     Ok(())
 }
 
-/// How far a group has come in a partition; `None` if it has never read of it.
+/// Reads a group's stored state for a partition, or `None` if the group has never consumed it.
 ///
 /// # Errors
-/// Nobody can be asked now.
+/// The share coordinator is not available.
 pub(crate) async fn read(
     shard: &Rc<Shard>,
     group: &str,
@@ -250,21 +257,21 @@ pub(crate) async fn read(
     keeper::read(shard, &key, BY_HAND).await.map(|(kept, _)| kept)
 }
 
-/// What is under way of a group in one partition.
+/// Statistics of a share-partition's in-flight records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Work {
-    /// How many records members have now.
+    /// The number of records that members have currently acquired.
     pub(crate) acquired: i64,
-    /// For how long the one has been held that was handed out or renewed first; -1 if none is.
+    /// Milliseconds since the oldest current lock was acquired or renewed; -1 if there is none.
     pub(crate) acquired_for_ms: i64,
-    /// How many are given up and not yet copied to the dead letters.
+    /// The number of records waiting to be copied to the dead-letter queue.
     pub(crate) archiving: i64,
 }
 
-/// What is under way in a partition that is led here.
+/// Returns the in-flight statistics of a partition that this broker leads.
 ///
 /// # Errors
-/// It is led elsewhere, or nobody can be asked.
+/// This broker does not lead the partition, or the share coordinator is not available.
 pub(crate) async fn work(
     shard: &Rc<Shard>,
     group: &str,
@@ -279,15 +286,15 @@ pub(crate) async fn work(
     if let Some(work) = seen.await.map_err(crate::shard::Gone::code)? {
         return Ok(work);
     }
-    // Nobody reads it.
+    // The share-partition is not open, so use its stored state.
     let kept = read(shard, group, partition).await?.unwrap_or_default();
     Ok(Work { acquired: 0, acquired_for_ms: -1, archiving: kept.archiving() })
 }
 
-/// Has a group go on from this offset; it has no members.
+/// Sets the share-partition start offset of an empty group, discarding its in-flight state.
 ///
 /// # Errors
-/// That cannot be written now.
+/// The share coordinator is not available or the write fails.
 pub(crate) async fn set_start(
     shard: &Rc<Shard>,
     group: &str,
@@ -320,28 +327,28 @@ pub(crate) async fn initialize(
     }
 }
 
-/// The leader epoch of those who do not lead the partition.
+/// The leader epoch used by administrative requests, which do not come from the partition leader.
 const BY_HAND: i32 = -1;
 
-/// The shard where the sessions of a member are.
+/// Returns the shard that stores a member's share sessions.
 fn home_of(shard: &Shard, member: &str) -> ShardId {
     let shards = u32::try_from(shard.count()).unwrap_or(1);
     ShardId(u16::try_from(protocol::kafka::group_log::home_of(member, shards)).unwrap_or(0))
 }
 
-/// The partition of [`TOPIC`] that `key` belongs to: a group, a topic's id and a partition, with colons between them.
+/// Returns the partition of [`TOPIC`] for `key`, which has the form `group:topic_id:partition`.
 pub(crate) fn partition_of(shard: &Shard, key: &str) -> Option<TopicPartition> {
     engine::partition_of::<StatesOf>(shard, key)
 }
 
-/// Creates [`TOPIC`] if this is the first time that it is needed.
+/// Creates [`TOPIC`] on first use.
 ///
 /// # Errors
-/// It cannot be created now.
+/// The topic does not exist and the controller cannot create it at the moment.
 pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode> {
     let settings = &shard.shares.settings;
     let configs = [
-        // Each record replaces the one before.
+        // Each record is a full snapshot that replaces the previous one.
         ("cleanup.policy", "compact".to_owned()),
         ("compression.type", "producer".to_owned()),
         ("min.insync.replicas", settings.topic_in_sync_min.to_string()),

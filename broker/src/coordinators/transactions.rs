@@ -1,15 +1,19 @@
-//! The transactional ids whose coordinator is on this shard.
+//! The transaction coordinator: manages the transactional IDs whose `__transaction_state` partition
+//! this shard leads.
 //!
-//! An id lives where its partition of the internal topic `__transaction_state` lives, and what is known of it is a record
-//! there, in Kafka's own format. [`engine`] loads, writes and wakes it; [`transaction`] decides.
+//! The metadata of each ID is a record in that partition, in Kafka's format. [`engine`] provides
+//! loading, writing and timers; [`transaction`] is the state machine.
 //!
 //! ```text
-//! client ── begin, join, end ──▶ coordinator ── markers ──▶ leaders of the partitions that the transaction wrote to
-//!    └────── records ──▶ leader ── may it join? ──▶ coordinator
+//! client ── init, add partitions, end ──▶ transaction coordinator ── markers ──▶ partition leaders
+//!    └───── records ──▶ partition leader ── verify or add partition ──▶ transaction coordinator
 //! ```
-//! Two dialects are served side by side, request by request. In the older one a client says itself which partitions join
-//! its transaction (librdkafka and what is built on it). With KIP-890 the leader that gets the first batch does so, and
-//! each transaction has an epoch of its own, so that late requests of the one before cannot do harm.
+//!
+//! Both transaction protocol versions are supported, chosen per request. In the older one, the
+//! client adds partitions to its transaction itself (librdkafka and clients built on it). With
+//! version 2 (KIP-890), the leader that receives the first batch adds the partition, and every
+//! transaction has its own epoch, so that delayed requests of the previous transaction are
+//! harmless.
 
 use std::rc::Rc;
 
@@ -38,10 +42,10 @@ pub(crate) use join::{Batch, belongs, join};
 pub(crate) use markers::write_here;
 pub(crate) use transaction::{EPOCH_EACH, End, Init, Joining, Producer, STALE_CONNECTION, State};
 
-/// The topic that holds the records of transactional ids.
+/// The internal topic that stores transaction metadata.
 pub(crate) const TOPIC: &str = "__transaction_state";
 
-/// The transactional ids of one shard.
+/// The transaction coordinator of one shard.
 pub(crate) struct Transactions {
     pub(crate) settings: Rc<Settings>,
     homes: Homes<TransactionsOf>,
@@ -49,7 +53,7 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    /// None yet.
+    /// Creates a transaction coordinator that leads no partitions.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         Self {
             settings: Rc::new(Settings::new(config)),
@@ -58,7 +62,7 @@ impl Transactions {
         }
     }
 
-    /// How many transactions are open here.
+    /// Returns the number of open transactions on this shard.
     pub(crate) fn open(&self) -> usize {
         self.open.len()
     }
@@ -68,7 +72,7 @@ impl Transactions {
         self.homes.all().iter().map(|home| home.machine.slots()).sum()
     }
 
-    /// How many transactional ids are known here.
+    /// Returns the number of transactional IDs on this shard.
     pub(crate) fn len(&self) -> usize {
         self.homes.all().iter().map(|home| home.machine.len()).sum()
     }
@@ -79,31 +83,33 @@ impl InternalTopicHandler for Transactions {
         TOPIC
     }
 
-    /// A partition of [`TOPIC`] is led here from now on: its ids are loaded and served.
+    /// Called when this shard becomes the leader of a partition of [`TOPIC`]: loads and serves its
+    /// transactional IDs.
     fn lead(&self, shard: &Rc<Shard>, partition: Rc<Partition>) {
         self.homes.lead(shard, partition, TransactionsOf::new(&self.settings));
     }
 
-    /// Another broker leads this partition of [`TOPIC`] from now on.
+    /// Unloads a partition of [`TOPIC`] because another broker has become its leader.
     fn resign(&self, partition: PartitionIndex) {
         self.homes.resign(partition);
     }
 
-    /// The broker stops: clients that wait are sent away.
+    /// Fails all pending requests because the broker is stopping.
     fn stop(&self) {
         self.homes.stop();
     }
 }
 
-/// The partition of [`TOPIC`] that a transactional id belongs to; none while there is no such topic.
+/// Returns the partition of [`TOPIC`] for a transactional ID, or `None` if the topic does not exist
+/// yet.
 pub(crate) fn partition_of(shard: &Shard, id: &str) -> Option<TopicPartition> {
     engine::partition_of::<TransactionsOf>(shard, id)
 }
 
-/// Creates [`TOPIC`] if this is the first time that it is needed.
+/// Creates [`TOPIC`] on first use.
 ///
 /// # Errors
-/// It cannot be created now.
+/// The topic does not exist and the controller cannot create it at the moment.
 pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode> {
     let settings = &shard.transactions.settings;
     let configs = [
@@ -111,7 +117,7 @@ pub(crate) async fn create_topic(shard: &Rc<Shard>) -> Result<TopicId, ErrorCode
         ("compression.type", "uncompressed".to_owned()),
         ("min.insync.replicas", settings.topic_in_sync_min.to_string()),
         ("segment.bytes", settings.topic_segment_bytes.to_string()),
-        // A verdict that was told must not be lost.
+        // A commit or abort that was acknowledged must never be lost.
         ("unclean.leader.election.enable", "false".to_owned()),
     ];
     let (partitions, replicas) = (settings.topic_partitions, settings.topic_replicas);

@@ -1,8 +1,10 @@
-//! The order a broker starts in, and the reverse.
+//! The broker's startup and shutdown sequence.
 //!
-//! Start: the machine is fit, the ports are free, the directory is ours; every shard opens its
-//! store; shard 0 reads the metadata and hands out partitions; every shard listens; `ready`.
-//! Stop: nobody accepts or reads any more; what is owed is answered; stores close.
+//! Startup: check the machine, claim the ports and lock the data directory; open each shard's
+//! store; on shard 0, fetch the metadata and assign partitions to shards; listen on every shard;
+//! print `ready`.
+//!
+//! Shutdown: stop accepting and reading, send the pending responses, close the stores.
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -44,27 +46,29 @@ use crate::shard::settings;
 use crate::shard::view::Node;
 use crate::shard::{Loss, Mail, Parts, Shard};
 
-/// How long answers that are owed may take to leave when the broker stops.
+/// Time allowed for sending pending responses during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// Longest time that the other shards wait for the first one to leave the cluster: a little more than it takes at most.
+/// How long the other shards wait for shard 0 to finish controlled shutdown; slightly longer than
+/// its timeout.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
-/// How often silent connections are looked for.
+/// Interval between checks for idle connections.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// How often old segments are looked for.
+/// Interval between checks for expired segments.
 const TICK_EVERY: Duration = Duration::from_secs(5);
-/// Mail that may wait for one shard; far more than the requests its peers may have under way.
+/// Capacity of a shard's cross-shard message queue; far more than the other shards can have in
+/// flight.
 const MAIL_MAX: usize = 1 << 20;
-/// Memory for bytes that only the journal has, at the least.
+/// Minimum memory for data that is in the journal but not yet in a segment.
 const UNFLUSHED_MIN: u64 = 4 << 20;
-/// TCP probes a silent peer after this time, so that a dead one is noticed.
+/// Idle time after which TCP keepalive probes start, to detect dead peers.
 const KEEPALIVE: Duration = Duration::from_secs(120);
-/// Segment files that may be open on a machine without a limit of its own.
+/// Limit on open segment files on a simulated machine.
 const OPEN_FILES_SIMULATED: usize = 1_000;
 
-/// Is told when clients can connect.
+/// Callback invoked once clients can connect.
 type OnReady = Box<dyn Fn(&Serving) + Send + Sync>;
 
-/// What the shards of one broker share while they start. Nothing here is on the data path.
+/// State shared by the shards of one broker during startup. Not used on the data path.
 struct Common {
     config: BrokerConfig,
     serving: Serving,
@@ -75,11 +79,11 @@ struct Common {
     mesh: MeshBuilder<Mail>,
     on_ready: OnReady,
     directory_id: [u8; 16],
-    /// What was lost when the journals of another number of shards were read.
+    /// Data found to be lost while resharding the journals.
     loss: Loss,
-    /// Segment files that may be open, over all shards.
+    /// Limit on open segment files across all shards.
     open_files: usize,
-    /// A shard could not start; it takes no mail and sends none.
+    /// Set when a shard has failed; that shard no longer sends or receives messages.
     failed: AtomicBool,
 }
 
@@ -118,11 +122,12 @@ impl Common {
     }
 }
 
-/// Runs a broker until it is told to stop (SIGTERM, SIGINT). `on_ready` is called once, when
-/// clients can connect.
+/// Runs a broker until it receives SIGTERM or SIGINT. `on_ready` is called once, when clients can
+/// connect.
 ///
 /// # Errors
-/// The broker could not start; nothing was changed that a later start would not understand.
+/// Fails if the broker cannot start (see [`StartError`]) or a shard fails. A failed start leaves
+/// the data directory usable by a later start.
 pub fn run(
     config: BrokerConfig,
     on_ready: impl Fn(&Serving) + Send + Sync + 'static,
@@ -130,14 +135,14 @@ pub fn run(
     run_here(config, Box::new(on_ready))
 }
 
-/// The broker itself. What is generic, or a future that only others poll, is compiled in each program that uses it: this is
-/// neither, and so the broker is compiled once.
+/// Non-generic body of [`run`]. Generic functions and returned futures are compiled in every crate
+/// that uses them; this function is neither, so the broker is compiled only once.
 fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartError> {
     settings::check(&mut config).map_err(StartError::Settings)?;
     let claim = |what: &'static str, addr| {
         PortClaim::new(addr).map_err(|error| StartError::Port { what, error })
     };
-    // They keep the ports ours while shards listen on them.
+    // The claims reserve the ports for as long as the shards listen on them.
     let claims = [
         claim("Kafka clients", config.kafka)?,
         claim("native clients", config.native)?,
@@ -153,7 +158,8 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
             None => return Ok(()),
         },
     };
-    // A directory with more journals than this machine has CPUs is read with them all open.
+    // Raise the limit first: resharding opens all the old journals at once, and there may be more
+    // of them than CPUs.
     let open_files = runtime::raise_open_files() / 2;
     let pool_bytes = config.memory_bytes as usize;
     let io = ShardsConfig { io: config.io, pool_bytes, ..ShardsConfig::default() };
@@ -176,10 +182,10 @@ fn run_here(mut config: BrokerConfig, on_ready: OnReady) -> Result<(), StartErro
     first_failure(outcomes.map_err(machine)?)
 }
 
-/// The same on the shards of a simulated machine, whose ports nobody else takes.
+/// Like [`run`], but on the shards of a simulated machine, where ports need not be claimed.
 ///
 /// # Errors
-/// As for [`run`].
+/// Same as [`run`].
 pub fn serve(
     shards: Vec<ShardContext>,
     config: BrokerConfig,
@@ -188,7 +194,7 @@ pub fn serve(
     served_here(shards, config, Box::new(on_ready))
 }
 
-/// See [`run_here`].
+/// Non-generic body of [`serve`]; see [`run_inner`].
 fn served_here(
     shards: Vec<ShardContext>,
     config: BrokerConfig,
@@ -220,7 +226,7 @@ async fn serve_all(
         .map(|context| {
             let (ended, end) = oneshot();
             let (world, life) = (context.world.clone(), life(context, Arc::clone(&common)));
-            // Nobody waits for it only if the machine is gone.
+            // The receiver is dropped only if the simulated machine is gone.
             world.spawn(TaskClass::Serve, async move { drop(ended.send(life.await)) });
             end
         })
@@ -239,7 +245,7 @@ fn first_failure(outcomes: Vec<Result<(), String>>) -> Result<(), StartError> {
     }
 }
 
-/// One shard's life; if it fails the others end as well, since they would wait for it for ever.
+/// Runs one shard. If it fails, stops the other shards, which would otherwise wait for it forever.
 async fn life(context: ShardContext, common: Arc<Common>) -> Result<(), String> {
     let stop = context.stop.clone();
     let outcome = shard_main(context, &common).await;
@@ -250,7 +256,8 @@ async fn life(context: ShardContext, common: Arc<Common>) -> Result<(), String> 
     outcome
 }
 
-/// Asks the coordinators which cluster theirs is; nothing if the process is told to stop before one answers.
+/// Fetches the cluster id from the coordinators. Returns `None` if the process is stopped before
+/// one responds.
 fn cluster_of(membership: &Membership, io: Option<Io>) -> Result<Option<String>, StartError> {
     let asking = ShardsConfig { shards: 1, name: "corelog".into(), io, ..ShardsConfig::default() };
     let membership = membership.clone();
@@ -293,19 +300,19 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
         }
         match started {
             Some(Ok(())) => {}
-            // Whatever it waited for did not come because it was told to stop: nothing is wrong.
+            // Startup was interrupted by a shutdown request, which is not an error.
             Some(Err(reason)) if world.is_stopping() => {
-                tracing::info!(reason, "stopped while it started");
+                tracing::info!(reason, "stopped during startup");
                 return Ok(());
             }
             Some(Err(reason)) => return Err(reason),
-            // Another shard has failed and says why.
+            // Another shard has failed and reports the reason.
             None => return Ok(()),
         }
     }
     let failure = until_over(&shard).await;
     audit::topic::drain(&shard).await;
-    // All shards serve on until others have taken over what any of them leads.
+    // All shards keep serving until other brokers have taken over this broker's partitions.
     if speaks {
         if let Some(link) = shard.link() {
             let failed = failure.is_some() || common.failed.load(Ordering::Relaxed);
@@ -315,11 +322,11 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
     } else if failure.is_none() && !common.failed.load(Ordering::Relaxed) {
         let let_go = world.timeout(LEAVE_MAX, shard.until_let_go()).await;
         if let_go.is_err() {
-            tracing::warn!(shard = %shard.id, "the first shard did not say that others have taken over");
+            tracing::warn!(shard = %shard.id, "timed out waiting for shard 0 to finish controlled shutdown");
         }
     }
     if let Some(reason) = failure {
-        // The other shards are told by the caller.
+        // The caller stops the other shards.
         return Err(reason);
     }
     shard.stop_serving().await;
@@ -327,15 +334,15 @@ async fn shard_main(context: ShardContext, common: &Common) -> Result<(), String
     if !common.failed.load(Ordering::Relaxed)
         && world.timeout(DRAIN_MAX, shard.others_drained()).await.is_err()
     {
-        tracing::warn!(shard = %shard.id, "another shard did not say that it is done");
+        tracing::warn!(shard = %shard.id, "timed out waiting for the other shards to drain");
     }
     if shard.store.close().await.is_err() {
-        tracing::warn!(shard = %shard.id, "stopped with a fenced store; the next start recovers");
+        tracing::warn!(shard = %shard.id, "stopped with a fenced store; the next start will run recovery");
     }
     Ok(())
 }
 
-/// Waits until the broker is told to stop or cannot go on; says why.
+/// Waits for a shutdown request or a fatal error. Returns the reason in the latter case.
 async fn until_over(shard: &Shard) -> Option<String> {
     let told = async {
         shard.world.stopping().await;
@@ -344,7 +351,8 @@ async fn until_over(shard: &Shard) -> Option<String> {
     let failed = async { Some(shard.until_failed().await) };
     let disk_failed = async {
         let reason = shard.store.until_fenced().await;
-        // Nobody could take over from the only broker there is, and it can still be read from.
+        // The only broker of a cluster keeps running: no other broker could take over, and reads
+        // still work.
         if shard.view.image().brokers().nth(1).is_none() {
             pending::<()>().await;
         }
@@ -353,16 +361,16 @@ async fn until_over(shard: &Shard) -> Option<String> {
     or(told, or(failed, disk_failed)).await
 }
 
-/// What a shard's store may use: its share of the broker's memory.
+/// Builds a shard's store configuration from its share of the broker's memory.
 fn store_config(context: &ShardContext, common: &Common) -> StoreConfig {
     let share = common.config.memory_bytes / context.shards as u64;
     let ours = StoreConfig::new(&common.config.dir, context.shard);
     let journal_bytes = common.config.journal_bytes;
-    // More than half of a lap can hardly be waiting for its segments.
+    // More than half of the journal ring is unlikely to be waiting for segment writes.
     let unflushed_bytes = (share / 2).min(journal_bytes / 2).max(UNFLUSHED_MIN);
     StoreConfig {
         journal_bytes,
-        // What waits for its segments is in the cache already; the rest is for groups and reads.
+        // Unflushed data is already in the cache; the remainder is for journal groups and reads.
         cache_bytes: share - share / 8,
         unflushed_bytes,
         request_bytes: common.config.limits.request_max_bytes.into(),
@@ -374,7 +382,7 @@ fn store_config(context: &ShardContext, common: &Common) -> StoreConfig {
     }
 }
 
-/// What `work` gives, or nothing if the broker is told to stop first.
+/// Returns the output of `work`, or `None` if shutdown is requested first.
 async fn unless_stopping<T>(world: &World, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     let mut stopping = pin!(world.stopping());
@@ -397,7 +405,7 @@ fn node(common: &Common) -> Node {
     }
 }
 
-/// Shard 0: metadata first, then every shard listens, then `ready`.
+/// Runs on shard 0: loads the metadata, makes every shard listen, then reports `ready`.
 async fn start_broker(shard: &Rc<Shard>, common: &Common) -> Result<(), String> {
     let link = Link::start(shard, &common.config.membership, common.directory_id).await;
     let link = link.map_err(|error| error.to_string())?;
@@ -419,7 +427,7 @@ async fn start_broker(shard: &Rc<Shard>, common: &Common) -> Result<(), String> 
     shard.listen_admin(common.serving.admin).await?;
     listeners::watch(shard, &common.listeners);
     jwks::watch(shard, &common.listeners).await;
-    // Leaderships come with it, so clients must find the ports open.
+    // Being unfenced brings leaderships, so the ports must already be open.
     link.serve(shard).await;
     (common.on_ready)(&Serving { io: shard.world.io(), ..common.serving.clone() });
     directory::tidy(&shard.world, &shard.config);
@@ -427,7 +435,7 @@ async fn start_broker(shard: &Rc<Shard>, common: &Common) -> Result<(), String> 
 }
 
 impl Shard {
-    /// Accepts clients from here on.
+    /// Opens this shard's listeners and starts its background tasks.
     async fn listen(
         self: Rc<Self>,
         kafka: SocketAddr,
@@ -475,10 +483,10 @@ impl Shard {
         Ok(())
     }
 
-    /// Answers what is owed and lets go of every connection.
+    /// Sends the pending responses and closes every connection.
     async fn stop_serving(self: &Rc<Self>) {
         self.stop();
-        // Members that wait for others would keep their connections.
+        // Group members waiting for a rebalance would otherwise keep their connections open.
         for handler in internal_topics::all(self) {
             handler.stop();
         }
@@ -487,7 +495,7 @@ impl Shard {
         }
         self.network.connections.stop_reading();
         if self.world.timeout(DRAIN_MAX, self.network.connections.emptied()).await.is_err() {
-            tracing::warn!(shard = %self.id, left = self.network.connections.len(), "connections cut off");
+            tracing::warn!(shard = %self.id, left = self.network.connections.len(), "drain timed out; closing the remaining connections");
             self.network.connections.close_all();
         }
     }
@@ -501,11 +509,11 @@ async fn accept_all(shard: Rc<Shard>, listener: Rc<Listener>, door: Rc<listener:
             Ok(stream) => stream,
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => return,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept a connection");
                 continue;
             }
         };
-        // So many per second and no more; the rest wait in the kernel's queue.
+        // Limit the accept rate; excess connections wait in the kernel's backlog.
         accepted += 1;
         if accepted >= settings::accepted_per_second(&shard) {
             let spent = shard.world.now().since(second);
@@ -525,7 +533,7 @@ async fn accept_all(shard: Rc<Shard>, listener: Rc<Listener>, door: Rc<listener:
     }
 }
 
-/// Compacts the logs that need it, the one that needs it most first.
+/// Runs log compaction, starting with the log that needs it most.
 async fn compact(shard: Rc<Shard>) {
     shard.store.limit_compaction(settings::compaction_limits(&shard));
     while !shard.is_stopping() {
@@ -542,13 +550,14 @@ async fn compact(shard: Rc<Shard>) {
                     shard.world.sleep(left.min(SWEEP_EVERY)).await;
                 }
             }
-            // A fenced store has said why.
+            // The store is fenced and has already logged the reason.
             Err(_) => return,
         }
     }
 }
 
-/// Once a second: silent connections go. Now and then, and at once on a full disk: old segments go.
+/// Closes idle connections once a second. Deletes expired segments periodically, and immediately
+/// when the disk is full.
 async fn sweep(shard: Rc<Shard>) {
     let mut ticked = shard.world.now();
     let tick_every = TICK_EVERY.min(settings::retention_interval(&shard.config.kafka_settings));
@@ -560,7 +569,7 @@ async fn sweep(shard: Rc<Shard>) {
         if now.since(ticked) >= tick_every || shard.store.is_disk_full() {
             ticked = now;
             shard.store.remember_producers_for(settings::producer_silence_max_ms(&shard));
-            // A fenced store has said why, and has nothing left to tidy.
+            // The store is fenced: it has logged the reason and cannot delete anything more.
             if shard.store.tick(shard.world.wall_ms()).await.is_err() {
                 return;
             }

@@ -1,4 +1,5 @@
-//! The data directory: found fit, found ours, and held for as long as the broker runs.
+//! Validates the data directory, checks that it belongs to this broker, and locks it while the
+//! broker runs.
 
 use std::io;
 
@@ -10,8 +11,8 @@ use crate::cluster::apply;
 use crate::config::{BrokerConfig, StartError};
 use crate::shard::Loss;
 
-/// Takes the directory of a broker of `cluster`, making it if there is none. If it was used with another number of
-/// shards, its logs go over to those there are now.
+/// Opens and locks the data directory of a broker of `cluster`, creating it if needed. If it was
+/// last used with a different number of shards, its logs are redistributed.
 pub(crate) async fn take(
     world: &World,
     config: &BrokerConfig,
@@ -37,13 +38,13 @@ async fn open(
         Loss::default()
     } else {
         change_shards(world, config, &mut directory).await.map_err(|error| {
-            format!("its logs cannot go over from {before} to {shards} shards: {error}")
+            format!("cannot redistribute its logs from {before} to {shards} shards: {error}")
         })?
     };
     Ok((directory, loss))
 }
 
-/// Spreads the logs over the shards there are now.
+/// Redistributes the logs over the configured number of shards.
 async fn change_shards(
     world: &World,
     config: &BrokerConfig,
@@ -70,33 +71,33 @@ async fn change_shards(
     Ok(loss)
 }
 
-/// Begins to remove what a change of the number of shards has left behind.
+/// Starts a background task that removes the journals left over from resharding.
 pub(super) fn tidy(world: &World, config: &BrokerConfig) {
     let (here, dir) = (world.clone(), config.dir.clone());
     world.spawn(TaskClass::Background, async move {
         if let Err(error) = DataDir::remove_old_journals(&here, &dir).await {
-            tracing::warn!(%error, "old journals cannot be removed");
+            tracing::warn!(%error, "failed to remove old journals");
         }
     });
 }
 
-/// Refuses file systems that cannot keep what was synced.
+/// Creates the directory and rejects file systems that are not durable.
 pub(super) async fn fit(world: &World, config: &BrokerConfig) -> Result<(), String> {
     let disk = world.disk();
     disk.create_dir_all(&config.dir).await.map_err(|error| match error.kind() {
-        // A container without a volume, whose own layer is closed.
+        // Typically a container with a read-only root file system and no volume.
         io::ErrorKind::ReadOnlyFilesystem => format!("{error}; mount a volume there"),
         _ => error.to_string(),
     })?;
     match disk.file_system(&config.dir).await.map_err(|error| error.to_string())? {
-        FileSystem::Tmpfs if !config.any_file_system => Err("it is on tmpfs, which is memory: \
+        FileSystem::Tmpfs if !config.any_file_system => Err("it is on tmpfs, which is not durable: \
              nothing there survives a power cut (any-file-system = true in the configuration \
-             file takes it all the same)"
+             file overrides this check)"
             .to_owned()),
         FileSystem::Overlay => {
             tracing::warn!(
-                "the data directory is on a container's own layer (overlayfs): it goes with the container, and may not \
-                 keep what is synced; mount a volume at {}",
+                "the data directory is on a container's writable layer (overlayfs): it is deleted with the container, and may not \
+                 be durable; mount a volume at {}",
                 config.dir.display()
             );
             Ok(())

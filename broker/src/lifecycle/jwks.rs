@@ -1,4 +1,5 @@
-//! The keys by which tokens of OAUTHBEARER are checked: from a file or an address, and anew when they change.
+//! Loads the JWKS that validates OAUTHBEARER tokens from a file or URL, and reloads it when it
+//! changes.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -18,32 +19,33 @@ use crate::config::{JwksSource, OauthConfig};
 use crate::shard::Shard;
 use crate::shard::listener::Renewed;
 
-/// How often it is looked whether a file has changed, or a token named a key that nobody knows.
+/// Interval between checks for a changed file or a token with an unknown key id.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often an address is asked at most: when it has failed, or tokens name keys that are not known.
+/// Minimum time between fetches of a URL after a failure or a token with an unknown key id.
 const ASK_AT_MOST_EVERY: Duration = Duration::from_secs(10);
-/// How long an address may take to answer.
+/// Timeout for one complete fetch of the URL.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// The largest answer.
+/// Maximum size of a JWKS file or HTTP response.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// How long one of its addresses may take to let us in: there may be others.
+/// Connect timeout per resolved address, which leaves time to try the host's other addresses.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 const HEADERS_MAX: usize = 64;
-/// Where systems keep the authorities that everybody trusts.
+/// Usual locations of the system trust store.
 const SYSTEM_AUTHORITIES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// The keys of one listener, and whether there should be newer ones.
+/// The JWKS refresh state of one listener.
 struct Watched {
     listener: String,
     oauth: OauthConfig,
-    /// What the keys were made from.
+    /// The JWKS document that the current keys were parsed from.
     seen: Vec<u8>,
-    /// Why the newest ones cannot be used.
+    /// Why the last refresh failed, if it did.
     complaint: Option<String>,
 }
 
-/// Keeps the keys of all listeners up to date; waits until each has been looked for once. For shard 0, which tells the others.
+/// Loads the keys of every listener once, then keeps refreshing them in the background. Runs on
+/// shard 0, which distributes the keys to the other shards.
 pub(super) async fn watch(shard: &Rc<Shard>, listeners: &[Prepared]) {
     for listener in listeners {
         let Some(oauth) = listener.config.oauth.clone() else { continue };
@@ -65,7 +67,7 @@ pub(super) async fn watch(shard: &Rc<Shard>, listeners: &[Prepared]) {
 }
 
 impl Watched {
-    /// Whether it is time to look again, when that was done last so long ago.
+    /// Returns true if a refresh is due, given the time `since` the last one.
     fn is_due(&self, shard: &Shard, since: Duration) -> bool {
         let every = self.oauth.refresh_every;
         match self.oauth.jwks {
@@ -78,7 +80,7 @@ impl Watched {
         }
     }
 
-    /// Looks for the keys; if they are others than before, every shard gets them.
+    /// Loads the keys and, if they changed, sends them to every shard.
     async fn refresh(&mut self, shard: &Rc<Shard>) {
         let listener = &self.listener;
         let keys = match self.find(&shard.world).await {
@@ -97,10 +99,10 @@ impl Watched {
                 for id in ShardId::all(shard.count()) {
                     let (name, keys) = (listener.clone(), Arc::clone(&keys));
                     let tell = move |there: Rc<Shard>| async move { there.learn_keys(&name, keys) };
-                    // A shard that is gone serves nobody.
+                    // A stopped shard does not need the keys.
                     let _gone = shard.on(id, tell).await;
                 }
-                tracing::info!(listener, count, "tokens are checked by new keys");
+                tracing::info!(listener, count, "loaded new JWKS keys");
                 self.seen = text;
                 None
             }
@@ -119,7 +121,7 @@ impl Watched {
             JwksSource::Http { is_secure, host, port, path } => {
                 let asked = fetch(world, &self.oauth, (*is_secure, host, *port, path));
                 let answered = world.timeout(ANSWER_WITHIN, asked).await;
-                answered.unwrap_or_else(|_elapsed| Err(format!("{host} does not answer in time")))
+                answered.unwrap_or_else(|_elapsed| Err(format!("{host} did not respond in time")))
             }
         }
     }
@@ -130,7 +132,7 @@ async fn read(world: &World, path: &Path) -> Result<Vec<u8>, String> {
     read.map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The authorities that may vouch for the address: those that are named, or the system's.
+/// Reads the CAs trusted for the JWKS URL: the configured file, or else the system trust store.
 async fn authorities(world: &World, oauth: &OauthConfig) -> Result<Vec<u8>, String> {
     if let Some(path) = &oauth.ca {
         return read(world, path).await;
@@ -140,24 +142,24 @@ async fn authorities(world: &World, oauth: &OauthConfig) -> Result<Vec<u8>, Stri
             return read(world, path).await;
         }
     }
-    Err("`ca` is missing: this system has no authorities of its own".to_owned())
+    Err("`ca` is missing: this system has no CA bundle in a known location".to_owned())
 }
 
-/// Connects to the first of a host's addresses where somebody listens.
+/// Connects to the first of the host's addresses that accepts the connection.
 async fn connect(world: &World, host: &str, at: &[SocketAddr]) -> Result<Stream, String> {
     let mut refused = format!("{host} has no address");
     for address in at {
         match world.timeout(CONNECT_WITHIN, world.connect(*address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => refused = format!("{host} ({address}): {error}"),
-            Err(_elapsed) => refused = format!("{host} ({address}) does not answer in time"),
+            Err(_elapsed) => refused = format!("{host} ({address}) did not respond in time"),
         }
     }
     Err(refused)
 }
 
-/// The code and the body of an answer once it is all here, by what it says of its length. Some say nothing, and end with the
-/// connection.
+/// Returns the status code and body of an HTTP response once it is complete. A response that
+/// declares no length ends when the connection closes (`is_eof`).
 fn take_apart(answer: &[u8], is_over: bool) -> Option<(u16, Vec<u8>)> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);
@@ -175,7 +177,7 @@ fn take_apart(answer: &[u8], is_over: bool) -> Option<(u16, Vec<u8>)> {
     is_whole.then(|| (code, body.to_vec()))
 }
 
-/// A body that comes in pieces, each behind its length, if it is all here.
+/// Decodes a body in chunked transfer encoding. Returns `None` if it is incomplete or malformed.
 fn join_chunks(mut chunks: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {
@@ -191,7 +193,7 @@ fn join_chunks(mut chunks: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// One question in HTTP/1.1, and a connection for it alone.
+/// Performs one HTTP/1.1 GET on a new connection.
 async fn fetch(
     world: &World,
     oauth: &OauthConfig,
@@ -225,12 +227,12 @@ async fn fetch(
         answer.reserve(8 * 1024);
         let is_over = receiver.read_buf(&mut answer).await.map_err(lost)? == 0;
         if answer.len() > ANSWER_BYTES_MAX {
-            return Err(format!("{host} answers with more than a megabyte"));
+            return Err(format!("{host} sent a response larger than 1 MiB"));
         }
         match take_apart(&answer, is_over) {
             Some((200, body)) => return Ok(body),
-            Some((code, _)) => return Err(format!("{host} answers {code}")),
-            None if is_over => return Err(format!("{host} does not answer in HTTP")),
+            Some((code, _)) => return Err(format!("{host} returned HTTP status {code}")),
+            None if is_over => return Err(format!("{host} did not send a valid HTTP response")),
             None => {}
         }
     }
@@ -246,7 +248,7 @@ impl Shard {
         }
     }
 
-    /// Whether a token has named a key that is not known, since this was asked last.
+    /// Returns true if a token has referred to an unknown key since the last call.
     fn lacks_token_key(&self, listener: &str) -> bool {
         let doors = self.network.doors.borrow();
         let door = doors.iter().find(|it| it.name == listener);
@@ -286,7 +288,7 @@ mod tests {
         let whole = format!("{head}4;some=more\r\n{{\"ke\r\nA\r\nys\":[1,2]}}\r\n0\r\n\r\n");
         let body = br#"{"keys":[1,2]}"#.to_vec();
         assert_eq!(take_apart(whole.as_bytes(), false), Some((200, body)));
-        // Up to the length of the last one.
+        // Every prefix that ends before the final chunk's size is incomplete.
         for cut in 0..whole.len() - 5 {
             assert_eq!(take_apart(&whole.as_bytes()[..cut], true), None, "cut at {cut}");
         }

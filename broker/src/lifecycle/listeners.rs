@@ -1,4 +1,4 @@
-//! The listeners of a configuration come into being, and get new certificates when their files change.
+//! Prepares the configured listeners and reloads their certificates when the files change.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -13,10 +13,11 @@ use crate::config::{BrokerConfig, ListenerConfig, StartError};
 use crate::shard::Shard;
 use crate::shard::listener::{KAFKA_LISTENER, NATIVE_LISTENER, Renewed};
 
-/// How often the files of certificates are looked at: a new one is to be served within a second.
+/// Interval between checks of the certificate files, so that a new certificate is served within a
+/// second.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// A listener that can be opened on every shard.
+/// A listener whose certificate is loaded, ready to be opened on every shard.
 #[derive(Clone)]
 pub(super) struct Prepared {
     pub(super) config: ListenerConfig,
@@ -24,10 +25,10 @@ pub(super) struct Prepared {
     version: Option<Version>,
 }
 
-/// Reads the certificates of all listeners.
+/// Loads the certificates of all listeners.
 ///
 /// # Errors
-/// A file cannot be used.
+/// Fails if a certificate, key or CA file is unreadable or invalid.
 pub(super) async fn prepare(
     world: &World,
     config: &BrokerConfig,
@@ -36,7 +37,7 @@ pub(super) async fn prepare(
         if !at.ip().is_loopback() {
             tracing::warn!(
                 "{what} {at}: any client that reaches this address can read, write and delete everything; \
-                 docs/security.md says how to change that"
+                 docs/security.md explains how to secure it"
             );
         }
     }
@@ -62,10 +63,11 @@ async fn load(world: &World, files: &Files) -> Result<(Identity, Version), Files
     Ok((files.open(world, contents).await?, version))
 }
 
-/// Claims the ports of all listeners, and notes those that the system has chosen.
+/// Claims the ports of all listeners and stores the bound addresses in `config`, which resolves
+/// port 0.
 ///
 /// # Errors
-/// One is in use.
+/// Fails if a port is in use.
 pub(super) fn claim(config: &mut BrokerConfig) -> Result<Vec<PortClaim>, StartError> {
     let mut claims = Vec::with_capacity(config.listeners.len());
     for listener in &mut config.listeners {
@@ -79,7 +81,7 @@ pub(super) fn claim(config: &mut BrokerConfig) -> Result<Vec<PortClaim>, StartEr
     Ok(claims)
 }
 
-/// Where others are told that this broker's listeners are.
+/// Returns the advertised endpoints of all of this broker's listeners.
 pub(super) fn endpoints(
     config: &BrokerConfig,
     (kafka, native): (SocketAddr, SocketAddr),
@@ -98,7 +100,8 @@ pub(super) fn endpoints(
         .collect()
 }
 
-/// Has new connections get new certificates when their files change. For shard 0, which tells the others.
+/// Starts tasks that reload certificates when their files change; new connections then use the new
+/// certificate. Runs on shard 0, which updates the other shards.
 pub(super) fn watch(shard: &Rc<Shard>, listeners: &[Prepared]) {
     for listener in listeners.iter().filter(|it| it.config.tls.is_some()) {
         let (shard, listener) = (Rc::clone(shard), listener.clone());
@@ -117,7 +120,7 @@ async fn renew(shard: Rc<Shard>, listener: Prepared) {
         let read = files.read(&shard.world.disk()).await;
         let version = read.as_ref().ok().map(Contents::version);
         if version.is_some() && version == refused {
-            // To find out again what is wrong with it may take as long as the first time.
+            // These contents already failed to load, and parsing them again can be slow.
             continue;
         }
         let opened = match read {
@@ -132,16 +135,17 @@ async fn renew(shard: Rc<Shard>, listener: Prepared) {
             Ok(Some(identity)) => {
                 for id in ShardId::all(shard.count()) {
                     let (name, identity) = (name.clone(), identity.clone());
-                    // A shard that is gone serves nobody.
+                    // A stopped shard does not need the certificate.
                     let _gone = shard
                         .on(id, move |there: Rc<Shard>| async move { there.renew(&name, identity) })
                         .await;
                 }
-                tracing::info!(listener = name, "new connections get the new certificate");
+                tracing::info!(listener = name, "certificate reloaded; new connections get the new certificate");
                 (serving, complaint) = (version, String::new());
             }
             Err(error) => {
-                // Half-written files are whole a moment later, but not if they are wrong.
+                // A partly written file is complete a moment later, but an invalid one keeps
+                // failing, so log each error once.
                 let error = error.to_string();
                 if error != complaint {
                     tracing::warn!(

@@ -1,8 +1,9 @@
-//! Directories of brokers that kept the metadata of their cluster themselves, as `corelog dev` once did (`docs/format.md` 6):
-//! it is read once, and the coordinator that comes to stand beside the broker begins with it.
+//! Migrates the data directory of a standalone broker that stored the cluster metadata itself, as
+//! `corelog dev` once did (`docs/format.md` 6). The metadata is read once and seeds the embedded
+//! coordinator.
 //!
-//! The metadata was a log of records on shard 0, and beside it a log of snapshots. A record's offset is the version of the
-//! image that it leads to, less one; a snapshot holds the image of one version.
+//! The metadata was a log of records on shard 0, plus a log of snapshots. Applying the record at
+//! offset N yields image version N + 1; a snapshot holds the image of one version.
 
 use std::ops::Range;
 
@@ -23,25 +24,27 @@ const RECORDS: TopicPartition =
     TopicPartition { topic: METADATA_TOPIC, index: PartitionIndex::ZERO };
 const SNAPSHOTS: TopicPartition = TopicPartition {
     topic: METADATA_TOPIC,
-    index: PartitionIndex::new(1).expect("one is an index"),
+    index: PartitionIndex::new(1).expect("1 is a valid partition index"),
 };
 const READ_BYTES: usize = 1 << 20;
 
-/// What a broker's directory says of its cluster.
+/// Cluster metadata read from a standalone broker's data directory.
 #[derive(Debug, Default)]
 pub struct OwnMetadata {
     /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// The version that `records` lead to.
+    /// The image version that `records` produce.
     pub version: Offset,
-    /// What builds the metadata.
+    /// The records that rebuild the metadata image.
     pub records: Vec<Record>,
 }
 
-/// The metadata that a directory holds for a cluster that has no coordinator yet; nothing if nobody has used it.
+/// Reads the metadata from the data directory of a cluster that has no coordinator yet. The result
+/// is empty if the directory has never been used.
 ///
 /// # Errors
-/// The directory cannot be used, or its metadata is elsewhere.
+/// Fails if the directory cannot be opened, its metadata is damaged, or it has logs but no
+/// metadata.
 pub fn own_metadata(config: &BrokerConfig) -> Result<OwnMetadata, StartError> {
     let unusable = |reason| StartError::Directory { dir: config.dir.clone(), reason };
     let there = config.clone();
@@ -58,7 +61,7 @@ async fn read(world: &World, config: &BrokerConfig) -> Result<OwnMetadata, Strin
         Err(error) => return Err(error.to_string()),
     };
     let cluster_id = Some(manifest.identity.cluster.clone());
-    // Held as long as it is read.
+    // Keep the directory locked while reading it.
     let held = DataDir::open(world, dir, &manifest.identity, manifest.shards).await;
     let _held = held.map_err(|error| error.to_string())?;
     let mut is_used = false;
@@ -77,7 +80,7 @@ async fn read(world: &World, config: &BrokerConfig) -> Result<OwnMetadata, Strin
         is_used |= !store.logs().is_empty();
         store.close().await.map_err(|error| error.to_string())?;
         if let Some(image) = image {
-            tracing::info!(version = %image.version(), "a coordinator takes over the metadata");
+            tracing::info!(version = %image.version(), "migrating the broker's metadata to a coordinator");
             let (version, records) = (image.version(), image.snapshot());
             return Ok(OwnMetadata { cluster_id, version, records });
         }
@@ -90,7 +93,7 @@ async fn read(world: &World, config: &BrokerConfig) -> Result<OwnMetadata, Strin
     Ok(OwnMetadata { cluster_id, ..OwnMetadata::default() })
 }
 
-/// The image as of the log's end: from the newest snapshot and the records after it.
+/// Rebuilds the image at the log's end from the newest snapshot and the records after it.
 async fn load(store: &Store, log: &Log, report: &RecoveryReport) -> Result<Image, String> {
     if !report.lost.is_empty() || report.lost_groups.is_some() {
         tracing::error!("the journal of the first shard is damaged: records may be lost");
@@ -100,7 +103,7 @@ async fn load(store: &Store, log: &Log, report: &RecoveryReport) -> Result<Image
         None => Image::new(),
     };
     if image.version() < log.log_start_offset() {
-        return Err("its metadata is damaged: no snapshot is whole".to_owned());
+        return Err("its metadata is damaged: no snapshot is complete".to_owned());
     }
     read_all(log, image.version(), |read| {
         let batch = match read {
@@ -133,13 +136,13 @@ async fn newest_snapshot(log: &Log) -> Result<Image, String> {
     Image::restore(version, &records).map_err(|error| error.to_string())
 }
 
-/// What the next offsets of a log hold.
+/// The next item read from a log: a batch or a range of lost offsets.
 enum Read<'a> {
     Batch(CheckedBatch<'a>),
     Lost(Range<i64>),
 }
 
-/// Hands every durable batch at or after `from` to `take`, in order.
+/// Calls `take` with every durable batch at or after `from`, in order.
 async fn read_all(
     log: &Log,
     mut from: Offset,
@@ -153,7 +156,7 @@ async fn read_all(
             Ok(read) => read,
             Err(ReadError::Lost(lost)) => {
                 let next = Offset::new(lost.end).filter(|next| *next > from);
-                let next = next.ok_or_else(|| wrong("nothing is there".to_owned()))?;
+                let next = next.ok_or_else(|| wrong("no data at this offset".to_owned()))?;
                 take(Read::Lost(lost)).map_err(wrong)?;
                 from = next;
                 continue;
@@ -171,7 +174,7 @@ async fn read_all(
             rest = after;
         }
         if next <= from {
-            return Err(wrong("no batch is there".to_owned()));
+            return Err(wrong("no batch at this offset".to_owned()));
         }
         from = next;
     }

@@ -1,4 +1,5 @@
-//! The first users of a cluster: `--add-user`, or `[users]` of the configuration file, made before anybody can connect.
+//! Creates a cluster's initial users, from `--add-user` or the `[users]` section, before any client
+//! can connect.
 
 use std::rc::Rc;
 
@@ -9,11 +10,11 @@ use security::scram;
 use crate::controller::decide::decide;
 use crate::shard::Shard;
 
-/// Makes the users that the file names, if the cluster has never had any: one that was removed, or was given another password, must
-/// not come back with the next restart.
+/// Creates the configured users, but only if the cluster has never had any: a restart must not
+/// restore a deleted user or an old password.
 ///
 /// # Errors
-/// The controller refuses, or does not answer.
+/// Fails if the controller rejects the request or does not respond.
 pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
     let image = shard.view.image();
     let is_new = |name: &str| ScramMechanism::ALL.iter().all(|it| image.scram(name, *it).is_none());
@@ -23,11 +24,12 @@ pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
         return Ok(());
     }
     let names = users.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
-    // The key comes with the first credential, and stays.
+    // The decoy key is stored with the first credential and never removed, so it shows that users
+    // have existed.
     if image.decoy_key().is_some() {
         tracing::warn!(
             users = names,
-            "these first users are not made: the cluster has had users before; see 'corelog user add'"
+            "initial users were not created: the cluster has had users before; see 'corelog user add'"
         );
         return Ok(());
     }
@@ -56,6 +58,6 @@ pub(super) async fn make(shard: &Rc<Shard>) -> Result<(), String> {
         Ok(_) => return Err("unexpected response from the controller".to_owned()),
         Err(refusal) => return Err(refusal.to_string()),
     }
-    tracing::info!(users = names, "these users can log in from now on");
+    tracing::info!(users = names, "created the initial users");
     Ok(())
 }

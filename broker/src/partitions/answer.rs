@@ -1,7 +1,7 @@
-//! The bytes of one answer: what we wrote, and the records spliced into it.
+//! An encoded response: the bytes that the broker serialized, with record data spliced in.
 //!
-//! Records are never copied into an answer. They stay in the cache or in the block that came from
-//! disk, and the kernel gathers them from there.
+//! Records are never copied into a response. They stay in the cache or in the block read from disk,
+//! and are sent with a vectored write.
 
 use std::io::{self, IoSlice};
 
@@ -10,10 +10,10 @@ use runtime::ReadBlock;
 use runtime::sync::Permit;
 use security::stream::Sender;
 
-/// Room for the pieces of an answer or two.
+/// Initial capacity of the slice list, enough for one or two responses.
 const SLICES_AT_FIRST: usize = 4;
 
-/// Record bytes inside an answer.
+/// A run of record bytes within a response.
 #[derive(Debug, Clone)]
 pub(crate) enum Piece {
     /// From this shard's cache or disk.
@@ -23,7 +23,7 @@ pub(crate) enum Piece {
 }
 
 impl Piece {
-    /// The bytes themselves.
+    /// Returns the record bytes.
     pub(crate) fn as_slice(&self) -> &[u8] {
         match self {
             Self::Block(block) => block,
@@ -31,7 +31,7 @@ impl Piece {
         }
     }
 
-    /// Makes it fit to travel to another shard.
+    /// Converts the slice into bytes that can be sent to another shard.
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
             Self::Block(block) => block.to_bytes(),
@@ -40,24 +40,24 @@ impl Piece {
     }
 }
 
-/// One answer, length prefix included.
+/// One encoded response, including its length prefix.
 #[derive(Default)]
 pub(crate) struct Answer {
     head: Vec<u8>,
-    /// Pieces and the position in `head` before which each is sent, in order.
+    /// Record slices in order, each with the position in `head` at which it is inserted.
     pieces: Vec<(usize, Piece)>,
     bytes: usize,
-    /// The memory the pieces take, given back when they are sent.
+    /// Accounts for the memory of the record slices; released once the response is sent.
     _loan: Option<Permit>,
 }
 
 impl Answer {
-    /// An answer without records.
+    /// Creates a response without records.
     pub(crate) fn new(head: Vec<u8>) -> Self {
         Self { bytes: head.len(), head, pieces: Vec::new(), _loan: None }
     }
 
-    /// An answer with records; positions rise and lie inside `head`.
+    /// Creates a response with records. The positions must be ascending and within `head`.
     pub(crate) fn with_pieces(
         head: Vec<u8>,
         pieces: Vec<(usize, Piece)>,
@@ -68,12 +68,12 @@ impl Answer {
         Self { bytes: head.len() + records, head, pieces, _loan: loan }
     }
 
-    /// Takes an answer without records out again.
+    /// Returns the bytes of a response that has no records.
     pub(crate) fn into_head(self) -> Vec<u8> {
         self.head
     }
 
-    /// How many bytes go out.
+    /// The total size of the response, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -92,10 +92,10 @@ impl Answer {
         }
     }
 
-    /// Sends answers back to back and gives their bytes.
+    /// Sends the responses with one vectored write and returns the number of bytes sent.
     ///
     /// # Errors
-    /// The peer has gone, or will not take any more.
+    /// Fails if the peer has closed the connection or no longer accepts data.
     pub(crate) async fn send_all<'a>(
         sender: &mut Sender,
         answers: impl Iterator<Item = &'a Self>,

@@ -1,5 +1,5 @@
-//! Appending on behalf of a client: the two moments *ordered* and *durable*, over several
-//! partitions and shards, for both dialects.
+//! The produce path for both wire protocols, across partitions and shards. Each batch passes two
+//! stages: *ordered* (it has its offset) and *durable*.
 
 use std::any::Any;
 use std::rc::Rc;
@@ -15,28 +15,28 @@ use crate::partitions::partition::{Acks, Author, Landed, Partition, Placed, Refu
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
-/// How long other replicas are waited for, whatever a client asks.
+/// Upper bound on the wait for replication, regardless of the client's timeout.
 const COMMIT_MAX: Duration = Duration::from_secs(60);
-/// And for a batch of the broker's own.
+/// Timeout for replicating a batch that the broker itself produces, in milliseconds.
 const OWN_COMMIT_MS_MAX: i32 = 5_000;
 
-/// What became of one partition's records.
+/// The result of appending one partition's records.
 pub(crate) type Outcome = Result<Landed, Refusal>;
 
-/// Records bound for a partition of another shard.
+/// Records for a partition owned by another shard.
 struct Parcel {
     slot: usize,
     partition: TopicPartition,
     records: Bytes,
-    /// They are most of their frame.
+    /// Whether the records make up most of their request frame.
     is_bulk: bool,
 }
 
-/// A batch that the other in-sync replicas must have as well.
+/// A batch that is waiting for the other in-sync replicas.
 struct Uncommitted {
     slot: usize,
     partition: Rc<Partition>,
-    /// The high watermark that says so.
+    /// The high watermark at which the batch is committed.
     at: i64,
 }
 
@@ -45,12 +45,13 @@ impl Uncommitted {
         self.partition.high_watermark() >= self.at || !self.partition.serves_clients()
     }
 
-    /// Waits until `deadline` at the latest; why it is not known to be committed then.
+    /// Waits until the batch is committed or `deadline` passes. On failure, returns the error code
+    /// for the producer.
     async fn settle(&self, shard: &Shard, deadline: Nanos) -> Result<(), ErrorCode> {
         if !self.is_settled() {
             let left = deadline - shard.world.now();
             let risen = self.partition.on_high_watermark(self.at - 1);
-            // What it came to is looked at below.
+            // The result is determined below, whether or not the wait timed out.
             let _in_time = shard.world.timeout(left, risen).await;
         }
         if self.partition.high_watermark() >= self.at {
@@ -65,10 +66,11 @@ impl Uncommitted {
     }
 }
 
-/// Waits until a batch is on every replica that counts, or `patience` is over.
+/// Waits until every in-sync replica has the batch, for at most `timeout`.
 ///
 /// # Errors
-/// It is not known to be there.
+/// Fails if the local write fails, leadership is lost, the ISR becomes too small, or the wait times
+/// out.
 pub(crate) async fn until_committed(
     shard: &Shard,
     partition: Rc<Partition>,
@@ -83,13 +85,14 @@ pub(crate) async fn until_committed(
     batch.settle(shard, shard.world.now() + patience).await
 }
 
-/// The outcomes of another shard, and the slots they belong to.
+/// The pending results from another shard, and the slots they belong to.
 type Remote = (OneReceiver<Box<dyn Any + Send>>, Vec<usize>);
 
-/// Room for the partitions of a small request.
+/// Initial capacity for the partitions of a request.
 const PARTITIONS_AT_FIRST: usize = 4;
 
-/// Batches on their way to the disk. A *slot* is a partition's place in the request.
+/// The batches of one produce request until they are durable. A *slot* is a partition's position in
+/// the request.
 pub(crate) struct Appending {
     acks: Acks,
     author: Author,
@@ -97,16 +100,16 @@ pub(crate) struct Appending {
     ticket: Option<Ticket>,
     parcels: Vec<(ShardId, Vec<Parcel>)>,
     remote: Vec<Remote>,
-    /// Empty unless other replicas are waited for.
+    /// Batches waiting for other in-sync replicas.
     uncommitted: Vec<Uncommitted>,
-    /// How long they are waited for.
+    /// How long to wait for the other replicas.
     patience: Duration,
     ordered_at: Nanos,
     settled: bool,
 }
 
 impl Appending {
-    /// Nothing appended yet.
+    /// Creates an empty produce operation.
     pub(crate) fn new(acks: Acks, author: Author) -> Self {
         Self {
             acks,
@@ -122,14 +125,14 @@ impl Appending {
         }
     }
 
-    /// Waits for other replicas no longer than `timeout_ms`, as a client asks.
+    /// Limits the wait for other replicas to the request's `timeout_ms`.
     pub(crate) fn wait_at_most(&mut self, timeout_ms: i32) {
         let request = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         self.patience = request.min(COMMIT_MAX);
     }
 
-    /// Appends to `partition`, here or at its home, and takes the next slot for the outcome.
-    /// `frame` is what `records` is a part of.
+    /// Appends `records` to `partition`, or queues them for its owning shard, and uses the next
+    /// slot for the result. `records` is a slice of `frame`.
     pub(crate) fn append(
         &mut self,
         shard: &Rc<Shard>,
@@ -145,7 +148,7 @@ impl Appending {
                 self.outcomes.push(outcome);
             }
             Some(home) => {
-                // Overwritten by the home's answer; what stays if the home never answers.
+                // A placeholder that remains only if the owning shard never responds.
                 self.outcomes.push(Err(ErrorCode::NotLeaderOrFollower.into()));
                 let (slot, records) = (self.outcomes.len() - 1, frame.slice_ref(records));
                 self.post(home, Parcel { slot, partition, records, is_bulk });
@@ -154,12 +157,12 @@ impl Appending {
         }
     }
 
-    /// Takes the next slot for an error.
+    /// Records an error in the next slot.
     pub(crate) fn refuse(&mut self, refusal: Refusal) {
         self.outcomes.push(Err(refusal));
     }
 
-    /// `memory` is where the records lie, if a log may keep that.
+    /// `memory` is the buffer that holds the records, if the log may keep it instead of copying.
     fn append_here(
         &mut self,
         shard: &Shard,
@@ -173,7 +176,7 @@ impl Appending {
         let placed = partition.append(shard, (records, memory), self.acks, self.author)?;
         self.ticket = self.ticket.max(Some(placed.ticket));
         if let Some(at) = placed.commits_at {
-            // The outcome takes the next slot.
+            // The caller stores this result in the next slot.
             self.uncommitted.push(Uncommitted { slot: self.outcomes.len(), partition, at });
         }
         Ok(placed.landed)
@@ -186,8 +189,8 @@ impl Appending {
         }
     }
 
-    /// Sends what belongs to other shards. After this every batch has, or will get in this order,
-    /// its offset.
+    /// Sends the queued batches to their owning shards. After this call the order of all batches is
+    /// fixed, although other shards may assign their offsets later.
     pub(crate) fn dispatch(&mut self, shard: &Rc<Shard>) {
         self.ordered_at = shard.world.now();
         for (home, parcels) in std::mem::take(&mut self.parcels) {
@@ -210,7 +213,8 @@ impl Appending {
                 there.append_parcels(&shard, parcels);
                 async move {
                     there.settle(&shard).await;
-                    // Nobody could wait for room before these were appended: the answer waits.
+                    // Backpressure could not be applied before these appends, so delay the response
+                    // instead.
                     shard.room().await;
                     there.outcomes
                 }
@@ -233,7 +237,7 @@ impl Appending {
         self.settle(shard).await;
     }
 
-    /// Whether every outcome is final.
+    /// Returns true if every result is final.
     pub(crate) fn is_settled(&self, shard: &Shard) -> bool {
         self.settled
             || (self.remote.is_empty()
@@ -241,7 +245,7 @@ impl Appending {
                 && self.uncommitted.iter().all(Uncommitted::is_settled))
     }
 
-    /// Waits until everything that was appended is on disk, or known not to be.
+    /// Waits until every appended batch is durable, and committed where required, or has failed.
     pub(crate) async fn settle(&mut self, shard: &Rc<Shard>) {
         if self.settled {
             return;
@@ -262,7 +266,7 @@ impl Appending {
             }
         }
         for (answer, slots) in std::mem::take(&mut self.remote) {
-            // A home that has stopped leaves the outcomes as `post` wrote them.
+            // If the owning shard has stopped, the placeholder errors remain.
             let Ok(value) = answer.await else { continue };
             let Ok(outcomes) = value.downcast::<Vec<Outcome>>() else { continue };
             for (slot, outcome) in slots.into_iter().zip(*outcomes) {
@@ -279,7 +283,7 @@ impl Appending {
         }
     }
 
-    /// Nothing that was appended here may be called durable: the log directory is fenced.
+    /// Fails every successful result, because the store is fenced and the appends are not durable.
     fn fence(&mut self) {
         for outcome in &mut self.outcomes {
             if outcome.is_ok() {
@@ -288,21 +292,22 @@ impl Appending {
         }
     }
 
-    /// When every batch had its order; zero before [`Self::dispatch`].
+    /// The time at which the order of all batches was fixed; zero before [`Self::dispatch`].
     pub(crate) fn ordered_at(&self) -> Nanos {
         self.ordered_at
     }
 
-    /// The outcomes by slot; final once settled.
+    /// The results, indexed by slot. Final once settled.
     pub(crate) fn outcomes(&self) -> &[Outcome] {
         &self.outcomes
     }
 }
 
-/// Appends a batch of the broker's own, whoever leads the partition; every in-sync replica has it when this returns.
+/// Appends a batch produced by the broker itself, forwarding it if another broker is the leader.
+/// Returns once every in-sync replica has it.
 ///
 /// # Errors
-/// What a producer would be told.
+/// Returns the error code that a producer would receive.
 pub(crate) async fn append_own(
     shard: &Rc<Shard>,
     partition: TopicPartition,

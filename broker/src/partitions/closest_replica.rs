@@ -1,24 +1,28 @@
-//! Which replica a consumer reads (KIP-392): the leader, or an in-sync follower in the consumer's own rack.
+//! Selects the replica that a consumer fetches from (KIP-392): the leader, or an in-sync follower
+//! in the consumer's rack.
 //!
-//! A consumer that names its rack (`client.rack`) asks for that; one that does not is served by leaders only. The leader
-//! alone says who is near. A follower serves those whom the leader has sent, and sends them back whenever it is in doubt.
+//! Only consumers that set `client.rack` are redirected. The leader chooses the preferred replica.
+//! A follower serves the consumers that the leader redirected, and sends them back to the leader
+//! whenever its own state is uncertain.
 
 use metadata::Image;
 use metadata::record::BrokerState;
 use protocol::{BrokerId, TopicPartition};
 
-/// Where the records for a reader come from.
+/// The replica that serves a consumer's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// From this broker, if it leads the partition.
+    /// This broker, provided that it leads the partition.
     Leader,
-    /// From this broker, which follows and stands in the reader's rack.
+    /// This broker, which is a follower in the consumer's rack.
     Follower,
-    /// From another broker: this one leads, and that one is nearer.
+    /// Another broker: this broker is the leader, and redirects the consumer to a replica in the
+    /// consumer's rack.
     Preferred(BrokerId),
 }
 
-/// Where `broker` says that a consumer in `rack` reads `partition`. An empty rack is none.
+/// Decides, from the viewpoint of `broker`, where a consumer in `rack` should read `partition`. An
+/// empty `rack` means that the consumer has none.
 pub(crate) fn source(
     image: &Image,
     broker: BrokerId,
@@ -44,7 +48,8 @@ pub(crate) fn source(
     if is_near {
         return Source::Leader;
     }
-    // Partitions are spread over the brokers of a rack, and all readers of one share what its follower has in memory.
+    // Choose by partition index: this spreads partitions over the rack's brokers, while all
+    // consumers of one partition share one follower's cache.
     let near: Vec<BrokerId> = placed.in_sync.iter().copied().filter(stands_there).collect();
     let turn = usize::try_from(partition.index.get()).unwrap_or(0).checked_rem(near.len());
     turn.and_then(|turn| near.get(turn)).map_or(Source::Leader, |near| Source::Preferred(*near))
@@ -68,8 +73,8 @@ mod tests {
         TopicPartition { topic: TOPIC, index: PartitionIndex::new(index).expect("not negative") }
     }
 
-    /// Brokers 1 to 5 in racks a, b, b, c and none, of which 4 is fenced; 1 leads two partitions that all hold, and all but 3
-    /// are in sync in the second.
+    /// Brokers 1 to 5 are in racks a, b, b, c and none, and broker 4 is fenced. Broker 1 leads two
+    /// partitions replicated on all brokers; broker 3 is out of sync for the second.
     fn image() -> Image {
         let mut image = Image::new();
         let racks = [Some("a"), Some("b"), Some("b"), Some("c"), None];
@@ -84,10 +89,10 @@ mod tests {
                 state,
                 served: 0,
             };
-            image.apply(&Record::BrokerRegistered(broker)).expect("a sound record");
+            image.apply(&Record::BrokerRegistered(broker)).expect("a valid record");
         }
         let topic = Record::TopicCreated { topic: TOPIC, name: "t".to_owned() };
-        image.apply(&topic).expect("a sound record");
+        image.apply(&topic).expect("a valid record");
         for (index, in_sync) in [(0, vec![1, 2, 3, 4, 5]), (1, vec![1, 2, 4, 5])] {
             let record = PartitionRecord {
                 topic: TOPIC,
@@ -101,7 +106,7 @@ mod tests {
                 target: vec![],
                 adding: vec![],
             };
-            image.apply(&Record::Partition(record)).expect("a sound record");
+            image.apply(&Record::Partition(record)).expect("a valid record");
         }
         image
     }
@@ -111,11 +116,11 @@ mod tests {
         let image = image();
         let told = |rack, index| source(&image, id(1), rack, partition(index));
         assert_eq!(told("b", 0), Source::Preferred(id(2)));
-        assert_eq!(told("b", 1), Source::Preferred(id(2)), "3 is behind");
-        assert_eq!(told("a", 0), Source::Leader, "it is near itself");
+        assert_eq!(told("b", 1), Source::Preferred(id(2)), "broker 3 is out of sync");
+        assert_eq!(told("a", 0), Source::Leader, "the leader is in the same rack");
         assert_eq!(told("c", 0), Source::Leader, "4 is fenced");
-        assert_eq!(told("d", 0), Source::Leader, "nobody is there");
-        assert_eq!(told("", 0), Source::Leader, "a broker without a rack is near to nobody");
+        assert_eq!(told("d", 0), Source::Leader, "no broker is in rack d");
+        assert_eq!(told("", 0), Source::Leader, "an empty rack matches no broker");
         assert_eq!(told("b", 7), Source::Leader, "there is no such partition");
     }
 
@@ -126,9 +131,9 @@ mod tests {
             state: BrokerState::Leaving,
             ..image.broker(id(2)).expect("it is registered").clone()
         };
-        image.apply(&Record::BrokerRegistered(leaving)).expect("a sound record");
+        image.apply(&Record::BrokerRegistered(leaving)).expect("a valid record");
         assert_eq!(source(&image, id(1), "b", partition(0)), Source::Preferred(id(3)));
-        assert_eq!(source(&image, id(1), "b", partition(1)), Source::Leader, "3 is behind");
+        assert_eq!(source(&image, id(1), "b", partition(1)), Source::Leader, "broker 3 is out of sync");
     }
 
     #[test]
@@ -147,7 +152,7 @@ mod tests {
             target: vec![],
             adding: vec![],
         };
-        image.apply(&Record::Partition(record)).expect("a sound record");
+        image.apply(&Record::Partition(record)).expect("a valid record");
         let told = |index| source(&image, id(1), "b", partition(index));
         assert_eq!((told(0), told(1)), (Source::Preferred(id(2)), Source::Preferred(id(3))));
     }
@@ -158,8 +163,8 @@ mod tests {
         let told = |broker, rack, index| source(&image, id(broker), rack, partition(index));
         assert_eq!(told(2, "b", 0), Source::Follower);
         assert_eq!(told(3, "b", 0), Source::Follower);
-        assert_eq!(told(3, "b", 1), Source::Leader, "it is behind");
-        assert_eq!(told(2, "a", 0), Source::Leader, "the reader has moved");
-        assert_eq!(told(2, "", 0), Source::Leader, "the reader did not ask for it");
+        assert_eq!(told(3, "b", 1), Source::Leader, "the follower is out of sync");
+        assert_eq!(told(2, "a", 0), Source::Leader, "the consumer is in another rack");
+        assert_eq!(told(2, "", 0), Source::Leader, "the consumer has no rack");
     }
 }

@@ -1,4 +1,5 @@
-//! Where a partition begins, ends and stood at a time, and raising its beginning; for both dialects.
+//! Looks up a partition's offsets (earliest, latest, by timestamp) and advances its log start
+//! offset, for both wire protocols.
 
 use std::rc::Rc;
 
@@ -7,24 +8,24 @@ use protocol::{ErrorCode, Offset};
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 
-/// What to look for in a partition.
+/// The offset to look up in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sought {
-    /// The end: the next offset a consumer would read.
+    /// The next offset that a consumer would read.
     Latest,
-    /// The beginning.
+    /// The log start offset.
     Earliest,
     /// The record with the largest timestamp (KIP-734).
     LargestTimestamp,
-    /// The first record whose timestamp is not below this one.
+    /// The first record with a timestamp at or after this one.
     From(i64),
     /// Like [`Self::From`], but the end if there is no such record (ListOffsets version 0).
     FromOrLatest(i64),
-    /// A place in remote storage. There is none, so nothing was moved there and nothing waits to be.
+    /// An offset in tiered storage. Corelog has no tiered storage, so the lookup finds nothing.
     Remote,
 }
 
-/// An offset, the timestamp that goes with it, and the epoch of its leader; -1 for each that there is not.
+/// An offset with its timestamp and leader epoch. Each is -1 if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) offset: i64,
@@ -33,25 +34,26 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Nowhere.
+    /// The result when no offset matches.
     pub(crate) const NONE: Self = Self { offset: -1, timestamp: -1, epoch: -1 };
 }
 
-/// What a client asks one partition.
+/// An offset lookup in one partition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Question {
-    /// The leader epoch it knows, or -1.
+    /// The client's current leader epoch, or -1.
     pub(crate) epoch: i32,
-    /// What it looks for. An error in its place is told only to those whose epoch is right.
+    /// The offset to look up. An error here is returned only if the epoch check passes.
     pub(crate) sought: Result<Sought, ErrorCode>,
-    /// For it there is nothing behind the first open transaction.
+    /// Whether the lookup ends at the last stable offset (`read_committed`).
     pub(crate) committed: bool,
 }
 
-/// Finds a place in `partition`, for [`crate::partitions::scatter::each`].
+/// Looks up an offset in `partition`; for use with [`crate::partitions::scatter::each`].
 ///
 /// # Errors
-/// The epoch is not the leader's, or the log cannot be read.
+/// Fails if the client's leader epoch does not match, this broker's high watermark may be stale, or
+/// the log cannot be read.
 pub(crate) async fn look_up(
     shard: Rc<Shard>,
     partition: Rc<Partition>,
@@ -64,11 +66,12 @@ pub(crate) async fn look_up(
     let sought = sought?;
     let asks_for_end = !matches!(sought, Sought::Earliest | Sought::Remote);
     if asks_for_end && !partition.is_current() {
-        // An earlier leader may have told a client more than is known here (KIP-207).
+        // A previous leader may have exposed a higher offset than this broker's high watermark
+        // (KIP-207).
         return Err(ErrorCode::OffsetNotAvailable);
     }
     if asks_for_end && partition.is_in_doubt(&shard) {
-        // So may a later one.
+        // A newer leader may have exposed a higher offset, too.
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let found = match sought {
@@ -80,7 +83,7 @@ pub(crate) async fn look_up(
             partition.offset_for_time(timestamp).await?
         }
     };
-    // What consumers cannot read yet does not exist for them.
+    // Ignore records that consumers cannot read yet.
     let found = found.filter(|(offset, _)| offset.get() < end);
     let otherwise = if matches!(sought, Sought::FromOrLatest(_)) { at(end) } else { Place::NONE };
     Ok(found.map_or(otherwise, |(offset, timestamp)| Place {
@@ -90,13 +93,15 @@ pub(crate) async fn look_up(
     }))
 }
 
-/// Stands for the high watermark in [`trim`].
+/// The offset that means "the high watermark" in [`trim`].
 const ALL: i64 = -1;
 
-/// Raises the log start to `offset`, -1 for all there is, and gives where it is then; for [`crate::partitions::scatter::each`].
+/// Advances the log start offset to `offset` (-1 for the high watermark) and returns the new log
+/// start offset; for use with [`crate::partitions::scatter::each`].
 ///
 /// # Errors
-/// The broker's own topics are no client's to trim; compacted topics keep what they have; an offset beyond the end is nowhere; a fenced directory changes no more.
+/// Fails if the topic is internal or compact-only, `offset` is beyond the high watermark, or the
+/// store is fenced.
 pub(crate) async fn trim(
     shard: Rc<Shard>,
     partition: Rc<Partition>,

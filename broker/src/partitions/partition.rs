@@ -1,7 +1,8 @@
-//! One partition led here: its log, and what it promises to those who write and read it.
+//! A partition that this broker leads: its log and the guarantees it gives to producers and
+//! consumers.
 //!
-//! With one replica the leader's own disk is the whole in-sync set, so the high watermark is the
-//! durable offset; with several see `partition/replicas.rs`.
+//! With one replica the ISR is just the leader, so the high watermark is the durable offset. For
+//! several replicas, see `partition/replicas.rs`.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -36,19 +37,19 @@ mod transactions;
 
 pub(crate) use transactions::Joiner;
 
-/// How sure a producer wants to be (`acks` on the wire).
+/// The acknowledgement that a producer requires (`acks` on the wire).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Acks {
-    /// No answer at all.
+    /// No response is sent (`acks=0`).
     None,
-    /// On the leader's disk.
+    /// The batch is on the leader's disk (`acks=1`).
     Leader,
-    /// On the disk of every in-sync replica.
+    /// The batch is on the disk of every in-sync replica (`acks=all`).
     InSync,
 }
 
 impl Acks {
-    /// Reads the wire's number.
+    /// Parses the wire value of `acks`.
     pub(crate) const fn from_wire(number: i16) -> Option<Self> {
         match number {
             0 => Some(Self::None),
@@ -59,23 +60,23 @@ impl Acks {
     }
 }
 
-/// Who wrote a batch.
+/// The origin of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Author {
     /// A client.
     Client,
-    /// A client with a transactional id, whose transaction the partition has joined.
+    /// A client with a transactional id, whose transaction includes this partition.
     Transaction,
-    /// The broker, in a topic of its own.
+    /// The broker itself, writing to an internal topic.
     Broker,
 }
 
-/// Where a batch landed.
+/// The offsets and timestamp of an appended batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Landed {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub(crate) base_offset: i64,
-    /// The broker's time stamp if the topic uses log append time, else -1. Milliseconds.
+    /// The broker's timestamp in milliseconds if the topic uses `LogAppendTime`, otherwise -1.
     pub(crate) log_append_time_ms: i64,
     /// The partition's log start offset.
     pub(crate) log_start_offset: i64,
@@ -86,17 +87,17 @@ pub(crate) struct Landed {
 pub(crate) struct Refusal {
     pub(crate) code: ErrorCode,
     pub(crate) message: Option<String>,
-    /// Records that are to blame, by their place in the batch, and why (KIP-467).
+    /// The invalid records, each with its index in the batch and the reason (KIP-467).
     pub(crate) records: Vec<(u32, String)>,
 }
 
 impl Refusal {
-    /// An error with an explanation for people.
+    /// Creates an error with a human-readable message.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()), records: Vec::new() }
     }
 
-    /// An error of some records, of which there is at least one.
+    /// Creates an error from per-record errors. `errors` must not be empty.
     pub(crate) fn of_records(errors: &[RecordError]) -> Self {
         let code = errors.first().map_or(ErrorCode::InvalidRecord, |error| error.code());
         let records = errors.iter().map(|error| (error.index, error.fault.to_string())).collect();
@@ -111,7 +112,8 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// Whether records are so much of their frame that a log may keep them there, and the frame with them.
+/// Returns true if `records` make up about three quarters of `frame` or more, so that the log may
+/// keep the whole frame instead of copying them.
 pub(crate) const fn is_bulk(records: &[u8], frame: &[u8]) -> bool {
     records.len() / 3 >= frame.len() / 4
 }
@@ -120,31 +122,32 @@ pub(crate) const fn is_bulk(records: &[u8], frame: &[u8]) -> bool {
 pub(crate) struct Partition {
     pub(crate) id: TopicPartition,
     pub(crate) log: Log,
-    /// Only the broker itself appends to it, and trims it.
+    /// Whether only the broker itself may append to and trim this partition.
     pub(crate) is_internal: bool,
     epoch: LeaderEpoch,
     config: RefCell<Rc<TopicConfig>>,
-    /// Nothing as long as there is one replica.
+    /// Replication state; unset while the partition has only one replica.
     replicas: OnceCell<Replicas>,
     was_alone: Cell<bool>,
     resigned: Cell<bool>,
-    /// See [`Partition::be_cut_off`].
+    /// See [`Partition::set_isolated`].
     is_cut_off: Cell<bool>,
     put_off: PutOff,
     joining: transactions::Joining,
 }
 
-/// A batch that has its place.
+/// A batch that has its offset but may not be durable yet.
 pub(crate) struct Placed {
     pub(crate) landed: Landed,
-    /// When this is durable, the batch is on this broker's disk.
+    /// The batch is on this broker's disk once this ticket is durable.
     pub(crate) ticket: Ticket,
-    /// The high watermark at which every in-sync replica has it, if somebody waits for that.
+    /// The high watermark at which the batch is committed, if the producer waits for other
+    /// replicas.
     pub(crate) commits_at: Option<i64>,
 }
 
 impl Partition {
-    /// A partition led here in `epoch`.
+    /// Creates a partition that this broker leads in `epoch`.
     pub(crate) fn new(
         id: TopicPartition,
         log: Log,
@@ -167,7 +170,7 @@ impl Partition {
         })
     }
 
-    /// Tells a client to come again with its batch.
+    /// Rejects a batch with a retriable error and records the rejection.
     fn put_off(&self, now: Nanos, code: ErrorCode, records: &[u8]) -> Refusal {
         let header = BatchHeader::peek(records);
         let stamp = header.map(|it| (it.producer_id(), it.base_sequence()));
@@ -175,12 +178,14 @@ impl Partition {
         code.into()
     }
 
-    /// What a producer's gap is answered with: the batch that is missing may have been refused a moment ago.
+    /// Returns the error for a sequence gap: retriable if the missing batch may have been rejected
+    /// recently, otherwise the log's own error.
     fn gap(&self, now: Nanos, error: &AppendError) -> Refusal {
         self.put_off.code(now).map_or_else(|| refusal(error), Refusal::from)
     }
 
-    /// The same for a producer that the log does not know, where the log itself can see no gap.
+    /// Rejects a batch that may follow a recently rejected one when its producer is unknown to the
+    /// log, which therefore cannot detect the gap.
     fn check_unknown(&self, shard: &Shard, batch: &CheckedBatch<'_>) -> Result<(), ErrorCode> {
         if self.put_off.is_over() || self.put_off.code(shard.world.now()).is_none() {
             return Ok(());
@@ -194,34 +199,36 @@ impl Partition {
         self.put_off.code_for_unknown(shard.world.now(), stamp).map_or(Ok(()), Err)
     }
 
-    /// The epoch in which this broker leads it.
+    /// The current leader epoch.
     pub(crate) fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// The topic's settings as they apply now.
+    /// The topic's current configuration.
     pub(crate) fn config(&self) -> Rc<TopicConfig> {
         Rc::clone(&self.config.borrow())
     }
 
-    /// Applies changed settings.
+    /// Applies a changed topic configuration.
     pub(crate) fn configure(&self, config: Rc<TopicConfig>) {
         let mut of_log = settings::log_config(&config);
         if self.is_internal {
-            // Only the broker writes there, and a coordinator whose records are refused is stuck. Frames bound them.
+            // Only the broker writes to internal topics, and a group, share or transaction
+            // coordinator would be stuck if its records were rejected. The frame size still bounds
+            // them.
             of_log.max_message_bytes = usize::MAX;
         }
         self.log.configure(of_log);
         *self.config.borrow_mut() = config;
     }
 
-    /// Compares the epoch a client believes in with ours (KIP-320); -1 is no belief.
+    /// Validates the client's leader epoch (KIP-320); -1 skips the check.
     pub(crate) fn check_epoch(&self, theirs: i32) -> Result<(), ErrorCode> {
         check_epoch(theirs, self.epoch())
     }
 
-    /// Gives the one batch in `records` its place. It is durable when the ticket is. `memory` is where
-    /// they lie, if the log may keep that.
+    /// Validates and appends the single batch in `records`. The batch is durable once the returned
+    /// ticket is. `memory` is the buffer that holds the records, if the log may keep it.
     pub(crate) fn append(
         &self,
         shard: &Shard,
@@ -241,7 +248,7 @@ impl Partition {
             return Err(self.put_off(shard.world.now(), ErrorCode::NotEnoughReplicas, records));
         }
         if self.is_replicated() && records.len() > PAYLOAD_BYTES_MAX {
-            // No frame could carry it to the others.
+            // The batch would not fit into a replication frame.
             return Err(ErrorCode::MessageTooLarge.into());
         }
         if mutation::on(Bug::ExtraRecordCopy) {
@@ -288,7 +295,7 @@ impl Partition {
         Ok(Placed { landed, ticket: appended.ticket, commits_at })
     }
 
-    /// What readers may see of it, or those who read committed records only.
+    /// Returns the part of the log that consumers may read; `committed` selects `read_committed`.
     pub(crate) fn visible(&self, committed: bool) -> Visible<'_> {
         Visible {
             log: &self.log,
@@ -299,12 +306,12 @@ impl Partition {
     }
 }
 
-/// What a topic wants to know of the records in a compressed batch.
+/// Per-record checks that a topic requires, for which a compressed batch must be decompressed.
 #[derive(Debug, Clone, Copy, Default)]
 struct Inspect {
-    /// That all of them have a key.
+    /// Every record must have a key.
     keys: bool,
-    /// That none is larger.
+    /// Maximum size of a decompressed record, in bytes.
     bytes_max: Option<u32>,
 }
 
@@ -314,9 +321,9 @@ impl Inspect {
     }
 }
 
-/// Checks what a client sent: exactly one whole batch that Kafka would take as well, whose records
-/// are what the topic wants. Also says its largest timestamp where its records were looked at and the
-/// header is wrong.
+/// Validates produced records: exactly one complete batch that Kafka would also accept, whose
+/// records pass `checks`. Also returns the actual maximum timestamp if the records were inspected
+/// and the header's value is wrong.
 fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i64>), Refusal> {
     if records.is_empty() {
         return Err(Refusal::new(ErrorCode::InvalidRecord, "there is no record batch"));
@@ -333,7 +340,7 @@ fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i6
     } else {
         let packed = batch.record_bytes();
         let corrupt = |error: DecompressError| Refusal::new(error.code(), error.to_string());
-        // Its frame must be one that every consumer can read.
+        // The compression framing must be readable by every consumer.
         check_framing(batch.compression(), packed).map_err(corrupt)?;
         let topic_needs_records = want.keys || want.bytes_max.is_some();
         // Older sarama versions leave the max timestamp at -1. A wrong value that is not below
@@ -356,7 +363,7 @@ fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i6
             && let Some(most) = want.bytes_max
             && largest_record(&unpacked) > most
         {
-            // Kafka says no more than this, either.
+            // Kafka returns this error without a message, too.
             return Err(ErrorCode::InvalidRecord.into());
         }
         (walk, &unpacked[..])
@@ -369,10 +376,11 @@ fn checked(records: &[u8], want: Inspect) -> Result<(CheckedBatch<'_>, Option<i6
     Ok((batch, corrected))
 }
 
-/// Records named in one refusal; a client takes the others of the batch for refused as well.
+/// Maximum number of record errors in one response. The client treats the rest of the batch as
+/// rejected anyway.
 const RECORDS_NAMED_MAX: usize = 1_000;
 
-/// What is said of records without a key, by which a compacted topic would keep them.
+/// Builds the error for records without a key, which a compacted topic requires.
 fn keyless(records: Records<'_>) -> Refusal {
     let nulls = (0..).zip(records).filter(|(_, it)| it.is_ok_and(|record| record.key.is_none()));
     let errors = nulls.map(|(index, _)| RecordError { index, fault: RecordFault::NoKey });
@@ -383,7 +391,7 @@ fn batch_refusal(error: &BatchError) -> Refusal {
     Refusal::new(error.code(), error.to_string())
 }
 
-/// What Kafka itself would answer.
+/// Maps an append error to the error that Kafka would return.
 fn refusal(error: &AppendError) -> Refusal {
     let code = match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
@@ -396,7 +404,7 @@ fn refusal(error: &AppendError) -> Refusal {
         AppendError::Fenced | AppendError::Full | AppendError::Offline => {
             ErrorCode::KafkaStorageError
         }
-        // Whoever cuts a log back follows another.
+        // A log is busy while it is being truncated, which happens only on a follower.
         AppendError::Busy => ErrorCode::NotLeaderOrFollower,
         AppendError::Deleted => ErrorCode::UnknownTopicOrPartition,
     };

@@ -1,5 +1,5 @@
-//! Reading on behalf of a client: records now, or as soon as there are some, over several
-//! partitions and shards, for both dialects.
+//! The fetch path for both wire protocols: reads records across partitions and shards, waiting for
+//! new records if necessary.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -24,26 +24,27 @@ pub(crate) mod walk;
 
 use patience::Patience;
 
-/// No client needs to wait longer than this between two answers.
+/// Upper bound on how long a fetch waits for records.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60 * 5);
 
-/// One partition a client wants to read.
+/// A fetch request for one partition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wanted {
     pub(crate) partition: TopicPartition,
-    /// The first offset wanted.
+    /// The fetch offset.
     pub(crate) offset: i64,
-    /// How many bytes of records at most; a first batch may be larger.
+    /// Maximum bytes of records; the first batch may exceed it.
     pub(crate) max_bytes: u32,
-    /// The leader epoch the client knows, or -1. An older one is fenced (KIP-320).
+    /// The client's current leader epoch, or -1. An older epoch is fenced (KIP-320).
     pub(crate) current_epoch: i32,
-    /// Whose records it gets. Of a partition that is read elsewhere only the offsets are told.
+    /// The replica to read from. If another replica is preferred, only offsets are returned.
     pub(crate) source: Source,
-    /// It gets nothing of transactions that are open, and is told which were aborted.
+    /// Whether the isolation level is `read_committed`: open transactions are excluded and aborted
+    /// ones are listed.
     pub(crate) committed: bool,
 }
 
-/// What a fetch as a whole may take and wait for.
+/// Size and wait limits of a whole fetch request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     pub(crate) max_bytes: u32,
@@ -51,7 +52,7 @@ pub(crate) struct Bounds {
     pub(crate) max_wait: Duration,
 }
 
-/// What one partition gave.
+/// The result of fetching one partition.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) error: ErrorCode,
@@ -60,14 +61,14 @@ pub(crate) struct Found {
     pub(crate) log_start_offset: i64,
     pub(crate) pieces: Vec<Piece>,
     pub(crate) bytes: usize,
-    /// Transactions among what was read that do not count, by where they begin.
+    /// Aborted transactions that overlap the returned records, ordered by first offset.
     pub(crate) aborted: Vec<AbortedTransaction>,
-    /// Who should be asked instead: see [`Source::Preferred`].
+    /// The preferred read replica: see [`ReadSource::Preferred`].
     pub(crate) preferred: Option<BrokerId>,
 }
 
 impl Found {
-    /// Nothing but an error.
+    /// Creates a result that holds only an error.
     pub(crate) const fn error(error: ErrorCode) -> Self {
         Self {
             error,
@@ -89,7 +90,8 @@ impl Found {
     }
 }
 
-/// A [`Found`] that can travel between shards: its records are copied out of the cache.
+/// A [`PartitionFetchResult`] that can be sent between shards, because its records are copied out
+/// of the cache.
 struct Sent {
     error: ErrorCode,
     offsets: [i64; 3],
@@ -99,8 +101,8 @@ struct Sent {
     preferred: Option<BrokerId>,
 }
 
-/// Reads what is wanted. Waits, at most as long as the bounds say, while fewer than the least
-/// bytes are there; an error of any partition ends the wait at once, and so does a client that leaves.
+/// Reads the requested partitions, waiting up to `max_wait` for `min_bytes` of records. An error on
+/// any partition or a client disconnect ends the wait immediately.
 pub(crate) async fn read(
     shard: &Rc<Shard>,
     wanted: &[Wanted],
@@ -139,7 +141,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Reads without waiting for records that are not there yet.
+/// Reads the records that are available now, without waiting.
 async fn read_now(shard: &Rc<Shard>, wanted: &[Wanted], bounds: Bounds) -> Vec<Found> {
     let mut found = Vec::with_capacity(wanted.len());
     let mut left_bytes = bounds.max_bytes as usize;
@@ -197,7 +199,8 @@ async fn read_now(shard: &Rc<Shard>, wanted: &[Wanted], bounds: Bounds) -> Vec<F
     found
 }
 
-/// Reads a partition this shard owns. `first` lets one batch through whatever its size (KIP-74).
+/// Reads a partition that this shard owns. If `first` is set, one batch is returned regardless of
+/// its size (KIP-74).
 async fn read_here(shard: &Rc<Shard>, want: &Wanted, left_bytes: usize, first: bool) -> Found {
     let max_bytes = left_bytes.min(want.max_bytes as usize);
     if want.source == Source::Follower
@@ -224,7 +227,7 @@ async fn read_here(shard: &Rc<Shard>, want: &Wanted, left_bytes: usize, first: b
     found
 }
 
-/// Compares the leader epoch that a client believes in with ours (KIP-320); -1 is no belief.
+/// Validates the client's leader epoch against the broker's (KIP-320); -1 skips the check.
 pub(crate) fn check_epoch(theirs: i32, ours: LeaderEpoch) -> Result<(), ErrorCode> {
     match theirs {
         -1 => Ok(()),
@@ -235,7 +238,7 @@ pub(crate) fn check_epoch(theirs: i32, ours: LeaderEpoch) -> Result<(), ErrorCod
 }
 
 impl Found {
-    /// Makes it fit to travel.
+    /// Converts the result so that it can be sent to another shard.
     fn pack(mut self) -> Sent {
         let records = self.pieces.drain(..).map(Piece::into_bytes).collect();
         let offsets = [self.high_watermark, self.last_stable_offset, self.log_start_offset];
@@ -266,7 +269,8 @@ impl Sent {
     }
 }
 
-/// Waits until a wanted partition has more than was found, the deadline, the broker's stop, or the client has left.
+/// Waits until a partition has new records, the deadline passes, the broker stops, or the client
+/// disconnects.
 async fn wait(
     shard: &Rc<Shard>,
     wanted: &[Wanted],
@@ -291,7 +295,8 @@ async fn wait(
     until_news(shard, news, (deadline, client)).await;
 }
 
-/// Waits until one of the `news` comes, the deadline, the broker's stop, or the client has left.
+/// Waits until one of `wakeups` completes, the deadline passes, the broker stops, or the client
+/// disconnects.
 pub(crate) async fn until_news(
     shard: &Rc<Shard>,
     mut news: Vec<LocalFuture<()>>,
@@ -303,10 +308,11 @@ pub(crate) async fn until_news(
     first_of(news).await;
 }
 
-/// A partition, up to where its reader has seen it, and whether that reads committed records only.
+/// A partition, the offset up to which the consumer has seen it, and whether the consumer uses
+/// `read_committed`.
 type Awaited = (TopicPartition, i64, bool);
 
-/// Ends when the reader may see more of the partition, or that is gone.
+/// Completes when the consumer can read further, or when this shard no longer serves the partition.
 fn rise(shard: &Shard, (id, seen, committed): Awaited) -> LocalFuture<()> {
     let (partition, copy) = (shard.partition(id), shard.copy(id));
     Box::pin(async move {
@@ -324,12 +330,12 @@ fn end_of_patience(shard: &Rc<Shard>, deadline: Nanos) -> [LocalFuture<()>; 2] {
     let (clock, stop) = (shard.world.clone(), Rc::clone(shard));
     [
         Box::pin(async move { clock.sleep_until(deadline).await }),
-        // A broker that was told to stop serves on until others have taken over.
+        // After a shutdown request the broker keeps serving until other brokers have taken over.
         Box::pin(async move { stop.until_stopping().await }),
     ]
 }
 
-/// Ends when the first of them does.
+/// Completes when the first of `futures` completes.
 pub(crate) async fn first_of(mut futures: Vec<LocalFuture<()>>) {
     poll_fn(|context| {
         let ended = futures.iter_mut().any(|future| future.as_mut().poll(context).is_ready());

@@ -1,6 +1,7 @@
 //! Changes a batch's codec, for topics whose `compression.type` is not `producer`.
 //!
-//! Offsets, timestamps and producer fields stay; attributes, length and checksum are written anew.
+//! Offsets, timestamps and producer fields are preserved; attributes, length and checksum are
+//! rewritten.
 
 use protocol::ErrorCode;
 use protocol::batch::compress::{compress, decompress, output_limit};
@@ -12,7 +13,7 @@ use protocol::crc::crc32c;
 
 use crate::partitions::partition::Refusal;
 
-/// Where the attributes lie in a batch.
+/// Byte position of the attributes field in a batch.
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
 
 /// The same records under `codec`. Whatever is inside is looked at, since it must be unpacked anyway.

@@ -1,16 +1,17 @@
-//! Copying logs between brokers: who has what, what is committed, who follows whom
+//! Log replication between brokers: replica positions, the high watermark and follower fetching
 //! (`docs/replication.md` 4).
 //!
 //! ```text
 //!   the leader's broker                                     a follower's broker
 //!   Partition ── Leader                              FollowerLog ── Follower
 //!      │  ▲                                                   ▲ │
-//!      ▼  │ heard                                             │ ▼
+//!      ▼  │ follower positions                                │ ▼
 //!     Feed ──▶ Session ══ ReplicaFetch, one connection ══▶ Fetcher ──▶ log
-//!   (at home)  (the connection's shard)                   (one per leading broker)
+//!   (owning    (the connection's shard)                   (one per leading broker)
+//!    shard)
 //! ```
-//! What decides is pure and stands in [`leader`] and [`follower`]: no clock, no disk, no network. The same machines run
-//! in the simulator (`replicate/tests`).
+//! The decision logic is in [`leader`] and [`follower`], which use no clock, disk or network. The
+//! same state machines run in the simulator (`replicate/tests`).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -42,64 +43,68 @@ pub(crate) mod session;
 mod tests;
 pub(crate) mod throttle;
 
-/// How exactly it is known when a follower was last heard.
+/// Resolution of the time of the last follower fetch.
 const NOTE_EVERY: Duration = Duration::from_millis(100);
 
-/// A shard's share in copying.
+/// One shard's replication state.
 pub(crate) struct Replication {
-    /// What followers' connections copy from here, by the connection's number and shard.
+    /// Feeds from this shard's partitions to follower connections, keyed by session id and the
+    /// connection's shard.
     feeds: RefCell<Map<(u64, ShardId), Rc<Feed>>>,
-    /// Followers' connections that this shard serves.
+    /// The follower connections that this shard serves.
     sessions: RefCell<Map<u64, Weak<Session>>>,
-    /// The number of the youngest of them.
+    /// The id of the newest session.
     newest_session: Cell<u64>,
-    /// What is copied to here, and by whom.
+    /// The partitions that this shard follows, and the fetcher for each leader broker.
     copies: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
     fetchers: RefCell<BTreeMap<BrokerId, Rc<Fetcher>>>,
-    /// Looks after the in-sync sets of what is led here.
+    /// Maintains the ISRs of the partitions that this shard leads.
     pub(crate) isr_manager: IsrManager,
     pub(crate) followers: Arc<Followers>,
 }
 
-/// What all shards of a broker together know of the brokers that copy from it.
+/// State about this broker's followers, shared by all its shards.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
-    /// What those that are held back have had.
+    /// The bytes sent to throttled followers.
     pace: Pace,
-    /// When one of them last asked for something, in nanoseconds of [`Nanos`].
+    /// The time of the last follower fetch, as [`Nanos`].
     heard: AtomicU64,
-    /// See [`Self::set_counts_until`].
+    /// See [`Self::extend_lease`].
     counts_until: AtomicU64,
 }
 
 impl Followers {
-    /// One of them asks for something.
+    /// Records a follower fetch.
     fn note(&self, now: Nanos) {
-        // Others read it much more often than it has to change.
+        // Limit writes, because other shards read this value far more often than it needs to
+        // change.
         if now.since(self.heard()) > NOTE_EVERY {
             self.heard.store(now.get(), Ordering::Relaxed);
         }
     }
 
-    /// Shard 0 knows that until then nobody else leads what this broker leads. A process that stood still for longer finds that
-    /// this moment has passed, before it has heard anything.
+    /// Extends the leadership lease: shard 0 has established that no other broker takes over this
+    /// broker's partitions before `until`. A process that was paused for longer finds the lease
+    /// expired even before it receives any message.
     pub(crate) fn set_counts_until(&self, until: Nanos) {
         self.counts_until.fetch_max(until.get(), Ordering::Relaxed);
     }
 
-    /// Whether others may lead by now what this broker leads together with them.
+    /// Returns true if the lease has expired, so other brokers may have taken over this broker's
+    /// replicated partitions.
     pub(crate) fn is_in_doubt(&self, now: Nanos) -> bool {
         now.get() > self.counts_until.load(Ordering::Relaxed)
     }
 
-    /// When one of them last asked for something, to a tenth of a second.
+    /// The time of the last follower fetch, accurate to 100 ms.
     pub(crate) fn heard(&self) -> Nanos {
         Nanos::ZERO + Duration::from_nanos(self.heard.load(Ordering::Relaxed))
     }
 }
 
 impl Replication {
-    /// Nothing is copied yet; `followers` are shared by all shards.
+    /// Creates empty replication state. `followers` is shared by all shards.
     pub(crate) fn new(followers: Arc<Followers>) -> Self {
         Self {
             feeds: RefCell::default(),

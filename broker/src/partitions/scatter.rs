@@ -1,4 +1,4 @@
-//! Questions to single partitions, each answered on the shard that owns it.
+//! Scatter-gather: runs per-partition queries on the shards that own the partitions.
 
 use std::any::Any;
 use std::future::Future;
@@ -11,7 +11,7 @@ use runtime::ShardId;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 
-/// The partition a client means by a topic's name and a number.
+/// Resolves a topic name and partition index to a partition.
 pub(crate) fn find(image: &Image, topic: &str, index: i32) -> Option<TopicPartition> {
     let topic = image.topic_by_name(topic)?;
     let index = PartitionIndex::new(index)?;
@@ -19,12 +19,13 @@ pub(crate) fn find(image: &Image, topic: &str, index: i32) -> Option<TopicPartit
     Some(TopicPartition { topic: topic.id, index })
 }
 
-/// A shard, the slots its answers go to, and what it is asked.
+/// A shard, the result slots of its queries, and the queries themselves.
 type AtHome<Q> = (ShardId, Vec<usize>, Vec<(TopicPartition, Q)>);
 
-/// Puts each question to its partition's home and gives the answers in the order of the questions.
+/// Runs `handler` for each query on the shard that owns its partition, and returns the results in
+/// query order.
 ///
-/// A partition that is unknown, or whose home has stopped, gives an error code instead.
+/// An unknown partition, or one whose shard has stopped, yields an error code.
 pub(crate) async fn each<Q, A, W, F>(
     shard: &Rc<Shard>,
     questions: Vec<(Option<TopicPartition>, Q)>,

@@ -1,12 +1,13 @@
-//! Reads everything that is on disk now and then, and gives up replicas in which something is lost.
+//! Periodically verifies all data on disk, and reports replicas that have lost data.
 //!
 //! ```text
-//!   scrub ── Log::verify ──▶ lost offsets ◀── a reader meets damage
-//!                                 │ report: the cluster counts on this replica no more
+//!   scrub ── Log::verify ──▶ lost offsets ◀── a read finds corruption
+//!                                 │ report: the controller removes the replica from the ISR
 //!                                 ▼
-//!            cluster/apply.rs: it follows another leader, begins anew, and is copied (`replicate/fetcher.rs`)
+//!            cluster/apply.rs: the replica becomes a follower, is emptied
+//!            and is replicated again (`replicate/fetcher.rs`)
 //! ```
-//! A partition that is nowhere else keeps what is left of it.
+//! A partition with no other replica keeps its remaining data.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,20 +19,22 @@ use storage::{Log, ReadError};
 
 use crate::shard::Shard;
 
-/// Bytes read at a time: requests behind it wait for no more than that.
+/// Bytes verified per read, which bounds how long other requests wait behind the scrubber.
 const PIECE_BYTES: usize = 64 << 10;
-/// A rest is at least as long as the work before it times this: 2 % of the time is work at most.
+/// A pause lasts at least this multiple of the preceding read, limiting scrubbing to 2% of the
+/// time.
 const REST_FACTOR: u32 = 49;
 const REST_MAX: Duration = Duration::from_millis(200);
-/// How often it is looked whether a replica has lost something, and the shortest round.
+/// Interval between checks for replicas with lost data; also the minimum duration of a round.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// A round over all logs, spread over its time: an idle broker is to be idle.
+/// One pass over all logs, spread evenly over the interval so that an idle broker stays nearly
+/// idle.
 #[derive(Debug)]
 struct Round {
     began: Nanos,
     interval: Duration,
-    /// Pieces there are, and those that were read.
+    /// Total and completed number of reads.
     pieces: u64,
     done: u64,
 }
@@ -42,12 +45,13 @@ impl Round {
         Self { began, interval, pieces: pieces.sum(), done: 0 }
     }
 
-    /// Time that is left when all is read, or none was there.
+    /// The time remaining in the interval.
     fn left(&self, now: Nanos) -> Duration {
         self.interval.saturating_sub(now.since(self.began))
     }
 
-    /// How long to rest after a piece that took so long: until the next one is due, if there is time.
+    /// Returns the pause after a read that took `work`: until the next read is due, but at least
+    /// the minimum pause.
     fn rest(&mut self, now: Nanos, work: Duration) -> Duration {
         self.done = (self.done + 1).min(self.pieces);
         let due = self.interval.mul_f64(self.done as f64 / self.pieces as f64);
@@ -55,13 +59,15 @@ impl Round {
     }
 }
 
-/// Reads all logs of the shard, again and again, a round in each `interval` if 2 % of the time are enough.
+/// Verifies all logs of the shard repeatedly, one round per `interval` if 2% of the time is enough
+/// for that.
 pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
     let interval = interval.max(REPORT_EVERY);
     while !shard.is_stopping() {
         let mut logs = shard.store.logs();
         let mut round = Round::new(shard.world.now(), interval, &logs);
-        // A round ends with the process: not always the same logs are to come first.
+        // A restart abandons the round, so start at a random log to avoid always verifying the same
+        // ones.
         let first = shard.world.random() as usize % logs.len().max(1);
         logs.rotate_left(first);
         for log in logs {
@@ -73,7 +79,7 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
                     Err(ReadError::Deleted) => None,
                     Err(error) => {
                         let partition = log.partition();
-                        tracing::error!(%partition, %from, %error, "a log cannot be verified");
+                        tracing::error!(%partition, %from, %error, "failed to verify a log");
                         None
                     }
                 };
@@ -88,18 +94,19 @@ pub(crate) async fn run(shard: Rc<Shard>, interval: Duration) {
     }
 }
 
-/// Waits, but not longer than the broker runs.
+/// Sleeps for `duration`, or until the broker stops.
 async fn pause(shard: &Shard, rest: Duration) {
-    // The other outcome is that the broker stops.
+    // Both the timeout and shutdown end the pause.
     let _elapsed = shard.world.timeout(rest, shard.until_stopping()).await;
 }
 
-/// Tells the controller of replicas that lost something, until they have begun anew, and of those that have no log yet.
+/// Reports to the controller the replicas that have lost data, until they are restarted, and those
+/// that have no log yet.
 pub(crate) async fn report(shard: Rc<Shard>) {
     while shard.world.timeout(REPORT_EVERY, shard.until_stopping()).await.is_err() {
         let logs = unsound(&shard);
         let Some(first) = logs.first() else { continue };
-        tracing::warn!(%first, count = logs.len(), "replicas lack records: others are to take over");
+        tracing::warn!(%first, count = logs.len(), "replicas lack records; reporting the loss so that other replicas take over");
         let broker = shard.node.broker_id;
         let epoch = shard.view.image().broker(broker).map_or(-1, |it| it.epoch);
         if let Err(error) = shard.decide(Command::ReportLoss { broker, epoch, logs }).await {
@@ -108,8 +115,9 @@ pub(crate) async fn report(shard: Rc<Shard>) {
     }
 }
 
-/// Replicas here that lack records, where another broker's is in sync. Those that are not in sync themselves could join at
-/// any moment, unless they have no log.
+/// Returns this broker's replicas that lack records and for which another broker is in sync. A
+/// damaged replica outside the ISR is included because it could rejoin at any moment; one without a
+/// log cannot.
 fn unsound(shard: &Shard) -> Vec<TopicPartition> {
     let (image, ours) = (shard.view.image(), shard.node.broker_id);
     let counts = |id: &TopicPartition, without_us: bool| {
@@ -138,18 +146,18 @@ mod tests {
         assert_eq!(
             round.rest(late, work),
             49 * work,
-            "behind its time it hurries, but so much only"
+            "a late round speeds up only to the 2% limit"
         );
         assert_eq!(
             round.rest(late, second),
             REST_MAX,
-            "one slow read is no reason for a long rest"
+            "one slow read does not cause a long pause"
         );
         for _ in 0..20 {
             let rest = round.rest(began + 99 * second, work);
             assert!(
                 rest <= second,
-                "what was written meanwhile does not lengthen the round: {rest:?}"
+                "data written during the round does not extend it: {rest:?}"
             );
         }
         assert_eq!(round.left(began + 99 * second), second);

@@ -1,7 +1,8 @@
-//! What the requests of a connection cost its client, where somebody has set quotas (KIP-13, KIP-219, KIP-546).
+//! Enforces client quotas on a connection's requests (KIP-13, KIP-219, KIP-546).
 //!
-//! Whoever takes more than he may is answered at once and told how long he is held back; then his connection is not read for
-//! so long. Clients that wait by themselves and those that do not are slowed down alike.
+//! A client over its quota gets its response immediately, with the throttle time; its connection is
+//! then muted for that long. This slows down clients equally whether or not they honor the throttle
+//! time themselves.
 
 use std::cell::Cell;
 use std::net::IpAddr;
@@ -20,11 +21,11 @@ use crate::shard::quota::refusal;
 
 pub(crate) mod mutations;
 
-/// How long a client is held back at a time because its requests take too much of a core, as in Kafka: it must not take the
-/// broker for dead. The rest is held back with its next request.
+/// Maximum throttle time per request for the request-time quota, as in Kafka, so that the client
+/// does not consider the broker dead. The remainder applies to the next request.
 const FOR_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Whether one more connection from this address may begin.
+/// Returns true if the connection creation rate quota allows another connection from `ip`.
 pub(crate) fn may_connect(shard: &Shard, ip: IpAddr) -> bool {
     if !shard.view.has_quotas() {
         return true;
@@ -35,10 +36,10 @@ pub(crate) fn may_connect(shard: &Shard, ip: IpAddr) -> bool {
     shard.network.budgets.of(&address, key, amount).ask(shard.world.now(), 1.0).is_ok()
 }
 
-/// One client's, on one connection.
+/// The quota state of one client on one connection.
 #[derive(Debug)]
 pub(crate) struct Account {
-    /// What the budgets were made from: a change makes another account.
+    /// The quota configuration that the budgets were built from. A change replaces this state.
     quotas: Rc<Quotas>,
     principal: Principal,
     client_id: String,
@@ -46,14 +47,15 @@ pub(crate) struct Account {
     consuming: Option<Budget>,
     asking: Option<Budget>,
     changing: Option<Budget>,
-    /// How long the client is held back for the request that is handled now.
+    /// The throttle time for the current request.
     held_back: Cell<Duration>,
-    /// Since when that request has taken time that is not charged yet. None while it waits, and where time costs nothing.
+    /// The start of the current request's processing time that has not been charged yet. `None`
+    /// while the request waits, or if there is no request-time quota.
     uncharged_since: Cell<Option<Nanos>>,
 }
 
 impl Account {
-    /// What counts for this user and client.
+    /// Looks up the quotas for this principal and client id.
     pub(crate) fn open(shard: &Shard, principal: &Principal, client_id: &str) -> Self {
         let quotas = Rc::clone(shard.view.image().quotas());
         let budget = |key| {
@@ -73,14 +75,15 @@ impl Account {
         }
     }
 
-    /// Whether it is still theirs, and by the quotas that count now.
+    /// Returns true if this state belongs to `principal` and `client_id` and reflects the current
+    /// quota configuration.
     pub(crate) fn is_of(&self, shard: &Shard, principal: &Principal, client_id: &str) -> bool {
         self.client_id == client_id
             && self.principal == *principal
             && Rc::ptr_eq(&self.quotas, shard.view.image().quotas())
     }
 
-    /// Bytes were received to be written; how long the client is held back for all that this request cost.
+    /// Charges produced bytes and returns the request's total throttle time.
     pub(crate) fn produced(&self, now: Nanos, bytes: usize) -> Duration {
         if let Some(budget) = &self.producing {
             self.hold_back(budget.charge_with_bounded_debt(now, bytes as f64));
@@ -123,7 +126,7 @@ impl Account {
         self.held_back(now)
     }
 
-    /// How long the client is held back for all that its request has cost until now, as the answer says it.
+    /// Returns the current request's throttle time so far, as reported in the response.
     pub(crate) fn held_back(&self, now: Nanos) -> Duration {
         if let Some(since) = self.uncharged_since.get() {
             self.uncharged_since.set(Some(now));
@@ -136,17 +139,18 @@ impl Account {
         self.held_back.set(self.held_back.get().max(wait));
     }
 
-    /// Whether the time that requests take is limited.
+    /// Returns true if a request-time quota applies.
     pub(crate) fn is_timed(&self) -> bool {
         self.asking.is_some()
     }
 
-    /// A request begins to take a core's time.
+    /// Starts measuring a request's processing time.
     pub(crate) fn begin(&self, now: Nanos) {
         self.uncharged_since.set(self.is_timed().then_some(now));
     }
 
-    /// A request that has begun then takes no more time: it is answered, or waits.
+    /// Stops measuring, and charges, the processing time of a request that started at `began` and
+    /// has now completed or is waiting.
     pub(crate) fn rest(&self, began: Nanos, now: Nanos) {
         let since = self.uncharged_since.take().unwrap_or(began);
         self.took(now, now.since(since));
@@ -159,23 +163,24 @@ impl Account {
         }
     }
 
-    /// Whether partitions may be created and deleted.
+    /// Checks the controller mutation quota before partitions are created or deleted.
     ///
     /// # Errors
-    /// What is answered while nothing is left.
+    /// Returns the throttling error if the quota is exhausted.
     pub(crate) fn may_change(&self, now: Nanos) -> Result<(), Refusal> {
         let asked = self.changing.as_ref().map_or(Ok(()), |budget| budget.ask(now, 0.0));
         asked.map_err(refusal)
     }
 
-    /// So many partitions were created or deleted.
+    /// Charges the controller mutation quota for created or deleted partitions.
     pub(crate) fn changed(&self, now: Nanos, partitions: usize) {
         if let Some(budget) = &self.changing {
             budget.owe(now, partitions as f64);
         }
     }
 
-    /// How long the connection is not read now; asked once for each request.
+    /// Returns how long to mute the connection, and resets the throttle time. Called once per
+    /// request.
     pub(crate) fn take_held_back(&self) -> Duration {
         self.held_back.take()
     }

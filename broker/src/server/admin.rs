@@ -1,9 +1,10 @@
 //! The admin port: `GET /metrics` for Prometheus and `GET /health` for probes.
 //!
-//! HTTP/1.1, one request per connection, no body. Parsing is the crate `httparse`'s.
+//! Serves HTTP/1.1 with one request per connection and no request body, parsed by `httparse`.
 //!
-//! The port that is always there asks nobody for anything. A listener of the dialect `admin` speaks TLS if it is told to, and
-//! gives the metrics to who may describe the cluster; whether the broker is healthy, anybody may know who reaches it.
+//! The default admin port requires no authentication. An additional `admin` listener can use TLS
+//! and serves metrics only to principals that may describe the cluster; its health endpoints are
+//! open to every client that can connect.
 
 use std::io::IoSlice;
 use std::net::{Shutdown, SocketAddr};
@@ -23,28 +24,29 @@ use crate::server::connection::handshake::{self, Open};
 use crate::server::login;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
-use crate::shard::listener::Listener as Door;
+use crate::shard::listener::Listener as ListenerSettings;
 use crate::shard::metrics::{self, Count, Gauges, Snapshot};
 use health::Question;
 
 mod health;
 
-/// A request larger than this is refused.
+/// Maximum size of a request.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const HEADERS_MAX: usize = 64;
-/// A request must be here, and its answer taken, within this time.
+/// Time allowed for receiving a request and sending its response.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The status, and the header that says how to do better.
+/// The 401 status line, followed by the header that names the authentication scheme.
 const UNAUTHORIZED: &str = "401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"corelog\"";
-/// Requests served at the same time.
+/// Maximum number of concurrent requests.
 const AT_ONCE_MAX: usize = 64;
-/// After an error, such as a lack of file descriptors.
+/// Backoff after an accept error, such as running out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// Serves the admin port until the listener is closed.
 pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
     let lobby = Lobby::new(AT_ONCE_MAX);
-    // A page that is being made is finished even if the lobby has closed its connection.
+    // A task finishes its page even if the limiter has closed its connection, so bound the tasks
+    // separately.
     let tasks = Semaphore::new(2 * AT_ONCE_MAX as u64);
     loop {
         let permit = tasks.acquire(1).await;
@@ -69,8 +71,8 @@ pub(crate) async fn serve(shard: Rc<Shard>, listener: Rc<Listener>) {
     }
 }
 
-/// Serves whoever has come by one of the configured listeners.
-pub(crate) async fn visit(shard: Rc<Shard>, stream: Stream, door: Rc<Door>) {
+/// Serves one connection of a configured admin listener.
+pub(crate) async fn visit(shard: Rc<Shard>, stream: Stream, door: Rc<ListenerSettings>) {
     let (peer, closer) = (stream.peer_addr(), stream.closer());
     let may = may_connect(&shard, peer.ip());
     let Some(_pulse) =
@@ -97,7 +99,7 @@ pub(crate) async fn visit(shard: Rc<Shard>, stream: Stream, door: Rc<Door>) {
 async fn answer(
     shard: &Rc<Shard>,
     Open { mut receiver, mut sender, principal, .. }: Open,
-    by: Option<(SocketAddr, &Rc<Door>)>,
+    by: Option<(SocketAddr, &Rc<ListenerSettings>)>,
 ) {
     let mut buffer = BytesMut::with_capacity(1024);
     let response = loop {
@@ -125,15 +127,16 @@ async fn answer(
         }
     };
     if let Err(error) = sender.send(&mut [IoSlice::new(&response)]).await {
-        tracing::debug!(%error, "an admin client left before its answer");
+        tracing::debug!(%error, "an admin client disconnected before the response was sent");
     }
     sender.end().await;
 }
 
-/// Why somebody does not get the metrics. `login` is his name and password, as in PLAIN.
+/// Authenticates and authorizes a metrics request. Returns the HTTP status and body if it is
+/// denied. `credentials` is the user name and password in SASL PLAIN format.
 async fn refused(
     shard: &Rc<Shard>,
-    (peer, door): (SocketAddr, &Rc<Door>),
+    (peer, door): (SocketAddr, &Rc<ListenerSettings>),
     principal: Principal,
     login: Option<Vec<u8>>,
 ) -> Option<(&'static str, &'static str)> {
@@ -149,17 +152,17 @@ async fn refused(
     };
     let caller = Rc::new(Caller::new(principal, (peer, shard.world.now()), Rc::clone(door)));
     let may = Rights::of(shard, &caller).cluster(Operation::Describe);
-    (!may).then_some(("403 Forbidden", "this needs the right to describe the cluster\n"))
+    (!may).then_some(("403 Forbidden", "this requires the Describe permission on the cluster\n"))
 }
 
 enum Route {
-    /// With the name and the password that came along.
+    /// `/metrics`, with the Basic credentials if the request has any.
     Metrics(Option<Vec<u8>>),
     Health(Question),
     Wrong(&'static str, &'static str),
 }
 
-/// What is asked for, or nothing while the request is incomplete.
+/// Parses and routes a request. Returns `None` while the request is incomplete.
 fn route(bytes: &[u8]) -> Option<Route> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -181,7 +184,7 @@ fn route(bytes: &[u8]) -> Option<Route> {
     }
 }
 
-/// The name and password that a client sends (RFC 7617), as PLAIN has them.
+/// Extracts HTTP Basic credentials (RFC 7617) and converts them to SASL PLAIN format.
 fn basic(headers: &[httparse::Header<'_>]) -> Option<Vec<u8>> {
     let header = headers.iter().find(|it| it.name.eq_ignore_ascii_case("authorization"))?;
     let (scheme, encoded) = std::str::from_utf8(header.value).ok()?.split_once(' ')?;
@@ -195,7 +198,7 @@ async fn metrics_page(shard: &Rc<Shard>) -> Vec<u8> {
     response("200 OK", "text/plain; version=0.0.4; charset=utf-8", &page)
 }
 
-/// The numbers of every shard that still answers.
+/// Collects the metrics of every shard that is still running.
 async fn snapshots(shard: &Rc<Shard>) -> Vec<Snapshot> {
     let mut all = Vec::with_capacity(shard.count());
     for id in ShardId::all(shard.count()) {
@@ -210,7 +213,7 @@ async fn snapshots(shard: &Rc<Shard>) -> Vec<Snapshot> {
     all
 }
 
-/// Names that end in `_total` are counters.
+/// Samples the shard's current values. Names ending in `_total` are exposed as counters.
 fn gauges(shard: &Shard) -> Gauges {
     let store = shard.store.stats();
     let lag = shard.world.loop_lag();
@@ -218,47 +221,47 @@ fn gauges(shard: &Shard) -> Gauges {
     let count = |value: u64| value as f64;
     let shares = shard.shares.counts().map(|count| count as f64);
     Gauges(vec![
-        ("corelog_connections", "Connections open.", shard.network.connections.len() as f64),
-        ("corelog_partitions", "Partitions owned.", shard.partition_count() as f64),
-        ("corelog_groups", "Consumer groups known.", shard.groups.len() as f64),
-        ("corelog_share_states", "States of share groups known.", shares[0]),
-        ("corelog_share_partitions", "Partitions that share groups read now.", shares[1]),
-        ("corelog_share_sessions", "Sessions of share groups' members.", shares[2]),
+        ("corelog_connections", "Open connections.", shard.network.connections.len() as f64),
+        ("corelog_partitions", "Partitions owned by the shard.", shard.partition_count() as f64),
+        ("corelog_groups", "Consumer groups loaded.", shard.groups.len() as f64),
+        ("corelog_share_states", "Share-partition states loaded.", shares[0]),
+        ("corelog_share_partitions", "Active share partitions.", shares[1]),
+        ("corelog_share_sessions", "Open share sessions.", shares[2]),
         (
             "corelog_share_acquired",
-            "Records that members of share groups have now.",
+            "Records currently acquired by share consumers.",
             shard.shares.acquired() as f64,
         ),
         (
             "corelog_share_lag",
-            "Records that share groups have not finished, in the partitions that they read now.",
+            "Records not yet completed in the active share partitions.",
             shard.shares.lag() as f64,
         ),
-        ("corelog_transactional_ids", "Transactional ids known.", shard.transactions.len() as f64),
+        ("corelog_transactional_ids", "Transactional ids loaded.", shard.transactions.len() as f64),
         (
             "corelog_transactions_open",
-            "Transactions that are open.",
+            "Open transactions.",
             shard.transactions.open() as f64,
         ),
         (
             "corelog_known_producers",
-            "Idempotent producers that partitions remember.",
+            "Idempotent producers tracked by partitions.",
             count(store.producers),
         ),
-        ("corelog_waiting_fetches", "Fetches waiting.", shard.reads.waiting_fetches.get() as f64),
+        ("corelog_waiting_fetches", "Fetches waiting for records.", shard.reads.waiting_fetches.get() as f64),
         (
             "corelog_listeners_stale",
-            "Certificates and keys for tokens whose newest version cannot be used: the previous one stays in use.",
+            "Certificates and JWKS key sets that failed to reload; the previous version stays in use.",
             shard.stale_count() as f64,
         ),
         (
             "corelog_io_uring",
-            "1 if the shard's I/O goes by io_uring, 0 if by epoll, which costs more CPU.",
+            "1 if the shard uses io_uring, 0 if it uses epoll, which costs more CPU.",
             count(u64::from(shard.world.io() == Some(Io::Uring))),
         ),
         (
-            "corelog_waiting_fetches_of_other_shards",
-            "Fetches waiting on another shard for records of this one.",
+            "corelog_waiting_cross_shard_fetches",
+            "Fetches from other shards waiting for this shard's records.",
             shard.reads.away_waits.len() as f64,
         ),
         (
@@ -266,7 +269,7 @@ fn gauges(shard: &Shard) -> Gauges {
             "1 if the store is fenced.",
             count(u64::from(shard.store.fenced().is_some())),
         ),
-        ("corelog_journal_groups_total", "Groups written to the journal.", count(store.groups)),
+        ("corelog_journal_groups_total", "Group commits written to the journal.", count(store.groups)),
         (
             "corelog_journal_bytes_total",
             "Bytes written to the journal.",
@@ -274,18 +277,18 @@ fn gauges(shard: &Shard) -> Gauges {
         ),
         (
             "corelog_journal_stalls_total",
-            "Groups that waited for a ring file.",
+            "Group commits that waited for a free journal file.",
             count(store.ring_stalls),
         ),
         (
             "corelog_journal_group_seconds_total",
-            "Time groups took to be durable.",
+            "Total time for group commits to become durable.",
             count(store.group_nanos) / 1e9,
         ),
         ("corelog_segment_bytes_total", "Bytes written to segments.", count(store.segment_bytes)),
         (
             "corelog_segment_direct_bytes_total",
-            "Of these, written without the journal.",
+            "Bytes written to segments directly, bypassing the journal.",
             count(store.direct_bytes),
         ),
         ("corelog_index_bytes_total", "Bytes written to index files.", count(store.index_bytes)),
@@ -299,12 +302,12 @@ fn gauges(shard: &Shard) -> Gauges {
         ("corelog_read_bytes_total", "Bytes read from segments.", count(store.read_bytes)),
         (
             "corelog_unknown_producer_batches_total",
-            "Batches taken of idempotent producers that the partition did not know (any more).",
+            "Batches accepted from idempotent producers for which the partition had no state.",
             count(store.trusted_producers),
         ),
         (
             "corelog_compactions_total",
-            "Passes of compaction over a partition.",
+            "Compaction passes over a partition.",
             count(store.compactions),
         ),
         (
@@ -319,30 +322,30 @@ fn gauges(shard: &Shard) -> Gauges {
         ),
         (
             "corelog_compaction_waiting_bytes",
-            "Bytes of segments that can be compacted and are not yet.",
+            "Segment bytes waiting for compaction.",
             count(store.compact_waiting_bytes),
         ),
         (
             "corelog_compaction_dirty_ratio_max",
-            "The largest share of a partition that is not compacted, from 0 to 1.",
+            "The highest uncompacted fraction of any partition, from 0 to 1.",
             count(store.compact_dirty_millionths) / 1e6,
         ),
         (
             "corelog_unflushed_bytes",
-            "Bytes in journal and memory only.",
+            "Bytes in the journal and in memory but not yet in a segment.",
             count(store.unflushed_bytes),
         ),
-        ("corelog_cache_bytes", "Memory of the logs' chunks.", count(store.cached_bytes)),
+        ("corelog_cache_bytes", "Memory used by the log cache.", count(store.cached_bytes)),
         ("corelog_pool_used_bytes", "Aligned memory in use.", pool.used_bytes as f64),
         ("corelog_pool_free_bytes", "Aligned memory kept for reuse.", pool.free_bytes as f64),
         (
             "corelog_loop_lag_p99_seconds",
-            "How long events waited for the shard, 99th percentile.",
+            "Event loop lag of the shard, 99th percentile.",
             lag.p99.as_secs_f64(),
         ),
         (
             "corelog_loop_lag_max_seconds",
-            "How long events waited for the shard at worst.",
+            "Maximum event loop lag of the shard.",
             lag.max.as_secs_f64(),
         ),
     ])

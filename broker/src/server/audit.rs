@@ -1,9 +1,11 @@
-//! The audit log: who logged in or failed to and, where `authorization` is set, who was refused what and who changed what.
-//! Lines of the target `audit` in the broker's log, and records of a [`topic`] if that is wanted.
+//! The audit log: successful and failed authentications and, if `authorization` is set, denied
+//! operations and changes. Events go to the broker's log under the target `audit`, and optionally
+//! to a [`topic`].
 //!
-//! What may be dropped is said: of failed logins, refusals and changes that came to nothing, a shard writes so many a second and counts the
-//! others, which the next line and the metric `corelog_audit_dropped_total` tell; of what was changed nothing is left out.
-//! Values of settings, passwords and keys have no way into it: it is given names and codes only.
+//! Failed authentications, denials and failed changes are rate-limited per shard. The number
+//! dropped is reported in the next line and in `corelog_audit_dropped_total`. Successful changes
+//! are never dropped. The audit log receives only names and error codes, so it cannot contain
+//! config values, passwords or keys.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,33 +23,35 @@ use crate::shard::metrics::Count;
 
 pub(crate) mod topic;
 
-/// Refusals, and changes that came to nothing, that a shard writes down in a second.
+/// Maximum number of events per second that a shard logs for each rate limiter.
 const REFUSALS_PER_SECOND: u32 = 20;
-/// Names in one line.
+/// Maximum number of names in one line.
 const NAMES_MAX: usize = 20;
-/// Bytes of a name: strangers choose them.
+/// Maximum logged length of a name, since unauthenticated clients control it.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What a shard has written in this second, and what it still has to.
+/// A shard's audit rate limiters and its queue for the audit topic.
 #[derive(Default)]
 pub(crate) struct Audit {
     refusals: Budget,
-    /// Apart, so that strangers do not drown what users are refused.
+    /// A separate limiter, so that unauthenticated clients cannot crowd out the denials of
+    /// authenticated users.
     failed_logins: Budget,
     queue: topic::Queue,
 }
 
-/// So many events a second.
+/// Limits events to `EVENTS_PER_SECOND`.
 #[derive(Default)]
 struct Budget {
     second: Cell<Option<Nanos>>,
     written: Cell<u32>,
-    /// Since the last line.
+    /// Events dropped since the last logged line.
     dropped: Cell<u64>,
 }
 
 impl Budget {
-    /// Whether one more of them is written, and how many were not since the last one.
+    /// Returns `None` if the event must be dropped, otherwise the number of events dropped since
+    /// the last logged one.
     fn admit(&self, now: Nanos) -> Option<u64> {
         let began = self.second.get().filter(|began| now.since(*began) < Duration::from_secs(1));
         if began.is_none() {
@@ -63,10 +67,10 @@ impl Budget {
     }
 }
 
-/// Somebody has proven who he is, by a mechanism of SASL or by `SSL`.
+/// Logs a successful authentication with a SASL mechanism or `SSL`.
 pub(crate) fn logged_in(shard: &Shard, peer: SocketAddr, user: &str, mechanism: &str) {
     let user = brief(user);
-    tracing::info!(target: "audit", %peer, user, mechanism, "logged in");
+    tracing::info!(target: "audit", %peer, user, mechanism, "authenticated");
     topic::note(
         shard,
         "login",
@@ -74,13 +78,13 @@ pub(crate) fn logged_in(shard: &Shard, peer: SocketAddr, user: &str, mechanism: 
     );
 }
 
-/// Somebody could not prove to be `user`, which is empty if he did not get as far as a name.
+/// Logs a failed authentication. `user` is empty if the client had not sent a user name yet.
 pub(crate) fn login_failed(shard: &Shard, peer: SocketAddr, user: &str, reason: &str) {
     let Some(dropped) = shard.audit.failed_logins.admit(shard.world.now()) else {
         return shard.metrics.add(Count::AuditDropped, 1);
     };
     let (user, reason) = (brief(user), brief(reason));
-    tracing::warn!(target: "audit", %peer, user, reason, dropped, "a login has failed");
+    tracing::warn!(target: "audit", %peer, user, reason, dropped, "authentication failed");
     topic::note(
         shard,
         "login-failed",
@@ -88,7 +92,7 @@ pub(crate) fn login_failed(shard: &Shard, peer: SocketAddr, user: &str, reason: 
     );
 }
 
-/// Somebody tried what he may not do.
+/// Logs an operation that was denied by the authorizer.
 pub(crate) fn refused(
     shard: &Shard,
     (principal, host): (&str, &str),
@@ -99,7 +103,7 @@ pub(crate) fn refused(
     match shard.audit.refusals.admit(shard.world.now()) {
         Some(dropped) => {
             let name = brief(name);
-            tracing::info!(target: "audit", principal, host, %operation, %resource, name, dropped, "refused");
+            tracing::info!(target: "audit", principal, host, %operation, %resource, name, dropped, "denied");
             topic::note(shard, "refused", || {
                 json!({
                     "principal": principal, "host": host, "operation": operation.to_string(),
@@ -111,7 +115,7 @@ pub(crate) fn refused(
     }
 }
 
-/// Somebody asked for a change; `outcomes` are the names that it was about and what became of each.
+/// Logs a change request. `outcomes` holds each affected name with its error code.
 pub(crate) fn changed<'a>(
     shard: &Shard,
     caller: &Caller,
@@ -143,16 +147,17 @@ fn log_change(shard: &Shard, caller: &Caller, what: &str, Told { done, failed }:
     }
 }
 
-/// What is written of a request.
+/// The names to log for one change request.
 struct Told {
-    /// All that was changed, in as many lines as it takes.
+    /// All successfully changed names, split over as many lines as needed.
     done: Vec<String>,
-    /// What was not, as far as it fits into one line: `billing: NOT_CONTROLLER, orders: NOT_CONTROLLER and 7 more`. Anybody can
-    /// ask for it again and again, and invent names.
+    /// The failed names that fit into one line: `billing: NOT_CONTROLLER, orders: NOT_CONTROLLER
+    /// and 7 more`. Truncated because any client can repeat such requests with made-up names.
     failed: Option<String>,
 }
 
-/// Each name once, however many partitions of it the request names.
+/// Summarizes the outcomes, listing each name once however many of its partitions the request
+/// contains.
 fn tell<'a>(outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) -> Told {
     let (mut done, mut failed) = (BTreeSet::new(), BTreeMap::new());
     for (name, code) in outcomes {
@@ -200,13 +205,13 @@ mod tests {
         let names: Vec<String> = (10..35).map(|number| format!("t{number}")).collect();
         let with = |code| names.iter().map(move |name| (name.as_str(), code));
         let orders = ("orders", ErrorCode::None);
-        // Each partition comes with the name of its topic.
+        // The topic name is repeated for each partition.
         let told = tell(std::iter::repeat_n(("billing", ErrorCode::None), 100).chain([orders]));
         assert_eq!((told.done, told.failed), (vec!["billing, orders".to_owned()], None));
 
         let told = tell(with(ErrorCode::UnknownTopicOrPartition).chain([orders]));
         assert_eq!(told.done, ["orders"]);
-        let failed = told.failed.expect("names that nobody has");
+        let failed = told.failed.expect("the unknown names failed");
         assert!(failed.starts_with("t10: "), "{failed}");
         assert!(failed.ends_with(" and 5 more"), "{failed}");
 

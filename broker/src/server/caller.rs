@@ -1,4 +1,4 @@
-//! Who sends the requests of a connection: what logins settle and rights are decided for.
+//! The identity of a connection's client, established by authentication and used for authorization.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -8,22 +8,22 @@ use runtime::Nanos;
 use crate::server::rights::Decisions;
 use crate::shard::listener::Listener;
 
-/// A principal in Kafka's sense: a kind and a name, written `User:alice`.
+/// A Kafka principal: a type and a name, written `User:alice`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Principal {
-    /// `User`, the only kind that logins make.
+    /// The principal type; authentication always yields `User`.
     pub(crate) kind: String,
-    /// Such as `alice`, or a certificate's distinguished name.
+    /// A user name such as `alice`, or a certificate's distinguished name.
     pub(crate) name: String,
 }
 
 impl Principal {
-    /// Whoever has not logged in, where nobody has to.
+    /// The principal of an unauthenticated client on a listener that requires no authentication.
     pub(crate) fn anonymous() -> Self {
         Self::user("ANONYMOUS")
     }
 
-    /// A user by name.
+    /// Creates a `User` principal.
     pub(crate) fn user(name: &str) -> Self {
         Self { kind: "User".to_owned(), name: name.to_owned() }
     }
@@ -35,21 +35,22 @@ impl std::fmt::Display for Principal {
     }
 }
 
-/// Who is at the other end of a connection. A new login replaces it; requests under way keep theirs.
+/// The client of a connection. Re-authentication replaces it; requests in flight keep the previous
+/// one.
 pub(crate) struct Caller {
     pub(crate) principal: Principal,
-    /// Where the client connects from.
+    /// The client's address.
     pub(crate) peer: SocketAddr,
-    /// When the connection was made.
+    /// When the connection was opened.
     pub(crate) connected: Nanos,
-    /// Where it came in.
+    /// The listener that accepted the connection.
     pub(crate) listener: Rc<Listener>,
-    /// What was decided for it so far.
+    /// Cached authorization decisions for this client.
     pub(crate) decisions: Decisions,
 }
 
 impl Caller {
-    /// Somebody who is known, at an address, since a moment.
+    /// Creates a caller from its principal, address, connection time and listener.
     pub(crate) fn new(
         principal: Principal,
         (peer, connected): (SocketAddr, Nanos),

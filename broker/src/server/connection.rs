@@ -1,11 +1,12 @@
-//! One client's connection: frames in, answers out, in order.
+//! One client connection: reads request frames and writes responses in request order.
 //!
-//! Two tasks serve it. The *reader* takes frames off the socket and handles them one after the
-//! other; a produce only gets its offsets there and is queued, still waiting for the disk, so that
-//! the next request can begin, and so is a commit of offsets. While a fetch waits for records, the reader looks whether
-//! the client is still there. The *writer* sends answers in the order of their requests, as many
-//! as are ready with one system call. A connection that owes too much is not read further, and so
-//! the peer's own TCP window holds it back.
+//! Two tasks serve a connection. The *reader* handles frames one at a time. A produce or offset
+//! commit is only assigned its offsets there and is then queued while it waits for the disk, so
+//! that the next request can start. While a fetch waits for records, the reader watches for a
+//! disconnect. The *writer* sends the responses in order, as many per system call as are ready.
+//!
+//! A connection with too many pending responses is no longer read, so TCP flow control slows the
+//! client down.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -47,54 +48,54 @@ mod intake;
 mod log_limiter;
 pub(crate) mod registry;
 
-/// Answers sent with one system call at most, and their bytes.
+/// Maximum number of responses, and of their bytes, sent with one system call.
 const GATHER_ANSWERS: usize = 64;
 const GATHER_BYTES: usize = 1 << 20;
 /// How often a failed produce with acks=0 is logged for one address and error.
 const ACKS_ZERO_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the reader and the writer of a connection share.
+/// State shared by a connection's reader and writer tasks.
 pub(crate) struct Connection {
     pub(crate) shard: Rc<Shard>,
     pub(crate) peer: SocketAddr,
-    /// Who that is, as far as is known by now.
+    /// The client's current identity.
     caller: RefCell<Rc<Caller>>,
-    /// Whether it speaks our own protocol instead of Kafka's.
+    /// Whether the connection uses the native protocol instead of Kafka's.
     is_native: bool,
-    /// What its requests cost, if anybody has set quotas.
+    /// The client's quota state, if any quotas are configured.
     account: RefCell<Option<Rc<Account>>>,
-    /// What has become of its login, where clients must log in.
+    /// The SASL state, if the listener requires SASL.
     pub(crate) login: Option<Rc<Login>>,
     owed: RefCell<VecDeque<Owed>>,
     owed_bytes: Cell<usize>,
-    /// How many of them are commits of offsets.
+    /// Number of pending responses that are offset commits.
     commits: Cell<usize>,
-    /// Something was queued, sent or closed.
+    /// Notified when a response is queued or sent, or the connection closes.
     changed: Notify,
     reading: Cell<bool>,
     sending: Cell<bool>,
-    /// Whether nothing but ApiVersions was answered so far.
+    /// Whether no request other than ApiVersions has been handled yet.
     is_unused: Cell<bool>,
     pulse: registry::Pulse,
-    /// Who waits for the answers.
+    /// Cancelled when the client disconnects.
     pub(crate) client: Rc<Patience>,
-    /// Whether a native peer has said who it is.
+    /// Whether a native peer has completed the handshake.
     pub(crate) greeted: Cell<bool>,
     /// The client id from a native client's hello, which selects its quotas.
     pub(crate) native_client_id: OnceCell<Box<str>>,
-    /// What a peer that says to be a broker must prove it with.
+    /// The challenge that a peer claiming to be a broker must sign.
     pub(crate) challenge: Cell<Option<Challenge>>,
-    /// Whether it has.
+    /// Whether the peer has authenticated as a broker.
     pub(crate) is_broker: Cell<bool>,
-    /// Which brokers its certificate lets it be.
+    /// The broker ids that the peer's certificate permits it to claim.
     pub(crate) nodes: Nodes,
-    /// When it last asked something in Kafka's words by the native protocol, or connected.
+    /// When the peer last sent a Kafka request over the native protocol, or else when it connected.
     pub(crate) last_call: Cell<Nanos>,
-    /// If another broker copies over it.
+    /// The replication session, if a follower fetches over this connection.
     session: OnceCell<Rc<Session>>,
 }
 
-/// An answer that is not sent yet, perhaps not even known.
+/// A response that has not been sent, and may not be complete yet.
 struct Owed {
     pending: Pending,
     stage: Stage,
@@ -102,7 +103,7 @@ struct Owed {
     bytes: usize,
 }
 
-/// An answer on its way out, and what is counted once it is gone.
+/// A response being sent, with the data for its metrics.
 struct Sent {
     answer: Answer,
     stage: Stage,
@@ -111,22 +112,22 @@ struct Sent {
     is_commit: bool,
 }
 
-/// What handling a frame came to.
+/// The result of handling one request frame.
 pub(crate) enum Handled {
-    /// An answer is owed; `stage` is the histogram that times it.
+    /// Queue this response and record its latency under the given stage.
     Owe(Pending, Stage),
     /// The request has no response.
     Silent,
     /// A produce with acks=0: it has no response, and a failure closes the connection.
     Unacknowledged(Box<Appending>),
-    /// As [`Handled::Owe`], and the connection ends behind it.
+    /// Like [`RequestOutcome::Respond`], then close the connection.
     Last(Pending, Stage),
     /// The peer does not keep to the protocol, for this reason. An empty reason means that the
     /// cause is already logged and counted.
     Close(&'static str),
 }
 
-/// Serves a connection until the peer leaves, breaks the protocol or the broker stops.
+/// Serves a connection until the peer disconnects or violates the protocol, or the broker stops.
 pub(crate) async fn serve(shard: Rc<Shard>, stream: Stream, listener: Rc<Listener>) {
     let has_strangers = listener.has_strangers();
     let may = may_connect(&shard, stream.peer_addr().ip());
@@ -210,7 +211,7 @@ impl Connection {
         self.changed.notify_all();
     }
 
-    /// Counts what was read; false at the end of the connection.
+    /// Records the result of a read. Returns false if the connection has ended.
     fn has_arrived(&self, read: io::Result<usize>) -> bool {
         match read {
             Ok(0) => return false,
@@ -224,7 +225,7 @@ impl Connection {
         true
     }
 
-    /// Handles every whole frame, then makes room for the rest of the next one.
+    /// Handles every complete frame, then reserves buffer space for the rest of the next one.
     async fn take_frames(
         self: &Rc<Self>,
         intake: &mut Intake,
@@ -261,7 +262,7 @@ impl Connection {
         intake.make_room(frame_bytes, memory, records_at).await;
     }
 
-    /// The whole length of the frame at the front of the buffer, prefix included.
+    /// Returns the length, including the prefix, of the frame at the start of the buffer.
     fn frame_bytes(&self, buffer: &[u8]) -> Result<Option<usize>, String> {
         let max_bytes = match &self.login {
             Some(login) if login.is_stranger() => STRANGER_BYTES_MAX,
@@ -270,7 +271,7 @@ impl Connection {
         match self.is_native {
             false => {
                 let Some((prefix, _)) = buffer.split_first_chunk() else { return Ok(None) };
-                // A bare message of a login has no header, and may be shorter than any request.
+                // A raw SASL token has no request header and may be shorter than any request.
                 let is_bare = || self.login.as_ref().is_some_and(|login| login.is_bare());
                 frame::request_bytes(*prefix, max_bytes as usize)
                     .or_else(|error| match error {
@@ -286,7 +287,7 @@ impl Connection {
         }
     }
 
-    /// Handles a frame. While that waits for records, reads on, to find out if the client leaves.
+    /// Handles a frame. While the request waits for records, keeps reading to detect a disconnect.
     async fn handle_and_listen(
         self: &Rc<Self>,
         frame: Bytes,
@@ -295,7 +296,7 @@ impl Connection {
     ) -> Result<(), String> {
         let began = self.shard.view.has_quotas().then(|| self.shard.world.now());
         let mut handling = pin!(self.handle(frame));
-        // Most are handled at once.
+        // Most requests complete on the first poll.
         let handled = poll_once(handling.as_mut()).await;
         self.note_time(began);
         if let Some(handled) = handled {
@@ -306,7 +307,8 @@ impl Connection {
             self.client.leave();
             pending::<()>().await;
         });
-        // It was asked a moment ago, and one that lets others go first would take a second time for its turn.
+        // Skip the first poll: the future was just polled, and polling again would make a handler
+        // that yielded resume immediately.
         let mut is_woken = false;
         poll_fn(|context| {
             let handled = match std::mem::replace(&mut is_woken, true) {
@@ -321,7 +323,7 @@ impl Connection {
         .await
     }
 
-    /// Charges what a request took of the core until it was answered, or had to wait.
+    /// Charges the request-time quota for the time until the request completed or started waiting.
     fn note_time(&self, began: Option<Nanos>) {
         let Some(began) = began else { return };
         let account = self.account.borrow();
@@ -402,7 +404,7 @@ impl Connection {
         self.changed.notify_all();
     }
 
-    /// Waits while the connection owes more than it may.
+    /// Waits while the connection has too many pending responses.
     async fn wait_for_room(&self) {
         let limits = &self.shard.config.limits;
         while self.sending.get()
@@ -413,7 +415,8 @@ impl Connection {
         }
     }
 
-    /// What the requests of a client cost it; none if there are no quotas, or nothing limits it.
+    /// Returns the quota state for `client_id` on this connection, or `None` if no quotas are
+    /// configured.
     pub(crate) fn account(&self, client_id: &str) -> Option<Rc<Account>> {
         if !self.shard.view.has_quotas() {
             return None;
@@ -433,7 +436,7 @@ impl Connection {
         self.account(self.native_client_id.get().map_or("", |id| id))
     }
 
-    /// Does not read on while the client pays for what it took (KIP-219).
+    /// Mutes the connection for the client's throttle time (KIP-219).
     async fn be_held_back(&self) {
         if !self.shard.view.has_quotas() {
             return;
@@ -449,28 +452,28 @@ impl Connection {
                 self.changed.notified().await;
             }
         };
-        // Whoever is silent for so long is not waited for either.
+        // Cap the wait at the idle timeout, after which the connection would be closed anyway.
         let wait = wait.min(self.shard.config.limits.idle());
         or(self.shard.world.sleep(wait), or(gone, self.shard.until_stopping())).await;
     }
 
-    /// Who sends the next request.
+    /// The identity under which the next request runs.
     pub(crate) fn caller(&self) -> Rc<Caller> {
         Rc::clone(&self.caller.borrow())
     }
 
-    /// From now on requests come from `caller`, who has proven who he is.
+    /// Sets the authenticated identity for all further requests.
     pub(crate) fn admit(&self, caller: Caller) {
         self.caller.replace(Rc::new(caller));
         self.pulse.admit();
     }
 
-    /// What is remembered for a broker that copies over this connection.
+    /// Returns the replication session of this connection, creating it on first use.
     pub(crate) fn session(&self) -> Rc<Session> {
         Rc::clone(self.session.get_or_init(|| Session::new(&self.shard)))
     }
 
-    /// Waits until every commit that was asked for here is answered.
+    /// Waits until every offset commit on this connection has been responded to.
     pub(crate) async fn wait_for_commits(&self) {
         while self.sending.get() && self.commits.get() > 0 {
             self.changed.notified().await;
@@ -494,8 +497,9 @@ impl Connection {
         self.sending.set(false);
         self.owed.borrow_mut().clear();
         self.changed.notify_all();
-        // franz-go takes an end before the first real answer for a missing login, and fails all the records that it holds. After
-        // a reset it asks another broker.
+        // franz-go interprets a clean close before the first real response as missing
+        // authentication and fails all buffered records. After a TCP reset it tries another broker
+        // instead.
         let is_away = self.shard.is_stopping() || self.shard.view.is_cut_off();
         match self.is_unused.get() && is_away {
             true => sender.reset(),
@@ -503,7 +507,8 @@ impl Connection {
         }
     }
 
-    /// The oldest unanswered request, or none once the reader has left and all is answered.
+    /// Returns the oldest pending response, or `None` once the reader has exited and the queue is
+    /// empty.
     async fn next_owed(&self) -> Option<Owed> {
         loop {
             if let Some(owed) = self.owed.borrow_mut().pop_front() {
@@ -516,7 +521,7 @@ impl Connection {
         }
     }
 
-    /// Waits for the first answer and takes those behind it that are ready as well.
+    /// Waits for the `first` response, then adds the following ones that are already complete.
     async fn gather(&self, first: Owed, ready: &mut Vec<Sent>) {
         let mut bytes = 0;
         let mut next = Some(first);
@@ -535,7 +540,7 @@ impl Connection {
         }
     }
 
-    /// Counts what was sent and lets the reader go on.
+    /// Records metrics for the sent responses and wakes the reader.
     fn settled(&self, ready: &mut Vec<Sent>) {
         let now = self.shard.world.now();
         for sent in ready.drain(..) {

@@ -1,4 +1,4 @@
-//! The brokers of the cluster as clients see them, for both dialects.
+//! The cluster's broker endpoints as advertised to clients of both wire protocols.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use protocol::{BrokerId, ErrorCode, TopicPartition};
 
 use crate::shard::Shard;
 
-/// A broker and where it can be reached.
+/// A broker and its advertised endpoint.
 pub(crate) struct Seen<'a> {
     pub(crate) id: BrokerId,
     pub(crate) host: &'a str,
@@ -17,18 +17,21 @@ pub(crate) struct Seen<'a> {
     pub(crate) rack: Option<&'a str>,
 }
 
-/// Every broker that lives and has a listener of this name: clients go on by the listener that they came by.
+/// Returns the endpoint of `listener` on every unfenced broker. Clients stay on the listener
+/// through which they connected.
 pub(crate) fn seen<'a>(shard: &'a Shard, image: &'a Image, listener: &str) -> Vec<Seen<'a>> {
     let alive = image.brokers().filter(|broker| broker.state != BrokerState::Fenced);
     see_all(shard, image, alive, listener)
 }
 
-/// How long a broker that fell silent is still named to Kafka clients. With the time until it is fenced that makes the 9 s of
-/// Apache Kafka, so a client does not see brokers go that only stood still for a moment.
+/// How long a broker fenced for missing heartbeats is still listed to Kafka clients. Together with
+/// the time until fencing this equals Apache Kafka's 9 s, so a briefly paused broker does not
+/// disappear for clients.
 const SILENT_LISTED_MAX: Duration = Duration::from_secs(7);
 
-/// The brokers that Apache Kafka would name in Metadata: all that live, and those that fell silent a moment ago. One that has
-/// stopped is missing at once, because clients go on asking a replica that they were sent to for as long as it is named.
+/// Returns the brokers that Apache Kafka would list in Metadata: all unfenced brokers and those
+/// that recently stopped sending heartbeats. A broker that shut down is omitted immediately,
+/// because clients keep fetching from a preferred replica for as long as it is listed.
 pub(crate) fn listed<'a>(shard: &'a Shard, image: &'a Image, listener: &str) -> Vec<Seen<'a>> {
     let now = shard.world.now();
     let is_listed = |broker: &&Broker| {
@@ -39,8 +42,9 @@ pub(crate) fn listed<'a>(shard: &'a Shard, image: &'a Image, listener: &str) -> 
     see_all(shard, image, image.brokers().filter(is_listed), listener)
 }
 
-/// These brokers, or else this one. Its ports are open a moment before it counts as alive, and when a whole cluster starts no
-/// other does either. Clients forget the brokers that an answer does not name, and would have nobody left to ask.
+/// Returns the endpoints of `brokers`, or of this broker if there are none. This broker's ports
+/// open shortly before it is unfenced, and during a full cluster start no other broker is unfenced
+/// either. Clients forget unlisted brokers, so an empty list would leave them with none to contact.
 fn see_all<'a>(
     shard: &'a Shard,
     image: &'a Image,
@@ -56,7 +60,7 @@ fn see_all<'a>(
 
 fn see<'a>(shard: &'a Shard, broker: &'a Broker, listener: &str) -> Option<Seen<'a>> {
     let node = &shard.node;
-    // What this broker is told at its start counts here before the cluster has heard of it.
+    // For this broker, use the configured endpoints, which may not have reached the metadata yet.
     let own = broker.broker == node.broker_id;
     let endpoints = if own { &node.endpoints } else { &broker.endpoints };
     let endpoint = endpoints.iter().find(|endpoint| endpoint.listener == listener)?;
@@ -68,8 +72,8 @@ fn see<'a>(shard: &'a Shard, broker: &'a Broker, listener: &str) -> Option<Seen<
     })
 }
 
-/// Who leads partitions that were asked for here and are led elsewhere, and where to reach them (KIP-951): it saves
-/// clients a question.
+/// Collects the current leaders, and their endpoints, of requested partitions that this broker does
+/// not lead (KIP-951). This saves the client a Metadata request.
 pub(crate) struct Hints<'a> {
     image: &'a Image,
     listener: &'a str,
@@ -78,12 +82,13 @@ pub(crate) struct Hints<'a> {
 }
 
 impl<'a> Hints<'a> {
-    /// None given yet to a client that came by `listener`.
+    /// Creates empty hints for a client connected through `listener`.
     pub(crate) fn new(image: &'a Image, listener: &'a str) -> Self {
         Self { image, listener, brokers: Vec::new(), named: BTreeSet::new() }
     }
 
-    /// The leader and its epoch, if `code` says that the client asked the wrong broker and another one is known.
+    /// Returns the leader id and epoch if `code` means that the client used the wrong broker and
+    /// another leader is known.
     pub(crate) fn leader(
         &mut self,
         shard: &'a Shard,
@@ -103,7 +108,7 @@ impl<'a> Hints<'a> {
         Some((leader.get(), placed.leader_epoch.get()))
     }
 
-    /// The leaders that were named.
+    /// The endpoints of the leaders returned so far.
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Seen<'a>> {
         self.brokers.iter().filter(|broker| self.named.contains(&broker.id))
     }

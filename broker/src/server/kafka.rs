@@ -1,8 +1,8 @@
-//! The Kafka dialect: by API key to the file that serves it.
+//! The Kafka protocol: dispatches each request by API key to its handler.
 //!
-//! A request is handled to its end before the next of its connection is begun, as Kafka does, save
-//! for produce and for commits of offsets: these are done here when their order is fixed, and are
-//! answered when they are on disk. What comes behind a commit and could see it waits for it.
+//! As in Kafka, a request is handled completely before the next one on its connection starts.
+//! Produce and offset commit are exceptions: handling ends once their order is fixed, and the
+//! response is sent once they are durable. Later requests that could observe a commit wait for it.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ use crate::server::rights::Rights;
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
-// A file for each API; [`serve`] below says which is whose.
+// One module per API; [`serve`] below maps API keys to modules.
 mod add_offsets_to_txn;
 pub(in crate::server) mod add_partitions_to_txn;
 mod add_raft_voter;
@@ -106,78 +106,78 @@ pub(in crate::server) mod write_txn_markers;
 const UNSUPPORTED_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const LOGGED_CLIENT_ID_BYTES_MAX: usize = 256;
 
-/// One request: who asks, how, and the bytes.
+/// A Kafka request: its sender, header fields and bytes.
 pub(crate) struct Request {
     pub(crate) shard: Rc<Shard>,
     pub(crate) api: Api,
     pub(crate) version: Version,
     pub(crate) correlation_id: i32,
-    /// The frame behind the length prefix; `body_at` is where the request's own fields begin.
+    /// The frame without its length prefix. The request body starts at `body_at`.
     pub(crate) frame: Bytes,
     pub(crate) body_at: usize,
     pub(crate) arrived: Nanos,
     pub(crate) caller: Rc<Caller>,
-    /// Whether it is still there.
+    /// Cancelled when the client disconnects.
     pub(crate) client: Rc<Patience>,
-    /// What its requests cost it, where there are quotas.
+    /// The client's quota state, if any quotas are configured.
     pub(crate) account: Option<Rc<Account>>,
 }
 
-/// Why a request gets no answer and its connection is closed.
+/// A failure that closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
     #[error("the request cannot be decoded: {0}")]
     Decode(#[from] DecodeError),
-    #[error("the answer cannot be encoded: {0}")]
+    #[error("the response cannot be encoded: {0}")]
     Encode(#[from] protocol::wire::EncodeError),
-    #[error("this broker is isolated from its cluster; ask another one")]
+    #[error("this broker is isolated from its cluster; use another broker")]
     CutOff,
-    #[error("the answer would have {0} bytes, more than a frame can")]
+    #[error("the response of {0} bytes exceeds the maximum frame size")]
     TooLarge(usize),
     #[error("EndTxn arrived on an older connection than its transaction used; the client retries")]
     StaleConnection,
 }
 
 impl Request {
-    /// Decodes the body. What is borrowed lives as long as this request.
+    /// Decodes the body, borrowing from this request.
     pub(crate) fn decode<'a, T: Wire<'a>>(&'a self) -> Result<T, DecodeError> {
         let mut reader = self.body();
-        // Bytes behind the last field are passed over, as Kafka does: librdkafka 2.16 leaves three of
-        // them behind when it asks for the metadata of all topics.
+        // Trailing bytes are ignored, as in Kafka: librdkafka 2.16 sends three extra bytes when it
+        // requests metadata for all topics.
         T::decode(&mut reader, self.version)
     }
 
-    /// At the request's own fields.
+    /// Returns a reader positioned at the request body.
     pub(crate) fn body(&self) -> Reader<'_> {
         Reader::request(&self.frame[self.body_at..])
     }
 
-    /// What its sender may do.
+    /// Returns the authorizer for the request's sender.
     fn rights(&self) -> Rights {
         Rights::of(&self.shard, &self.caller)
     }
 
-    /// How many milliseconds the client is held back, as answers say it.
+    /// Applies `charge` and returns the response's `throttle_time_ms`.
     fn held_back(&self, charge: impl FnOnce(&Account, Nanos) -> Duration) -> i32 {
         let Some(account) = &self.account else { return 0 };
         let wait = charge(account, self.shard.world.now());
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Whether the client may create and delete partitions now.
+    /// Checks the client's controller mutation quota.
     fn may_change(&self) -> Result<(), Refusal> {
         let account = self.account.as_ref();
         account.map_or(Ok(()), |account| account.may_change(self.shard.world.now()))
     }
 
-    /// Notes how many partitions it has created and deleted.
+    /// Charges the controller mutation quota for created or deleted partitions.
     fn changed(&self, partitions: usize) {
         if let Some(account) = &self.account {
             account.changed(self.shard.world.now(), partitions);
         }
     }
 
-    /// Tells the audit log what the client wanted to change, and what became of it.
+    /// Writes the requested changes and their results to the audit log.
     fn note<'a, T: 'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
@@ -189,42 +189,43 @@ impl Request {
         self.note_codes(names.zip(results).map(|(name, result)| (name, code(result))));
     }
 
-    /// The same where the answer has codes only.
+    /// Like [`Self::audit`], for results that are plain error codes.
     fn note_codes<'a>(&self, outcomes: impl Iterator<Item = (&'a str, ErrorCode)>) {
         audit::changed(&self.shard, &self.caller, self.api.name(), outcomes);
     }
 
-    /// What the client calls itself. Read anew from the frame: few requests want to know.
+    /// The client id. Parsed from the frame on each call, because few requests need it.
     pub(crate) fn client_id(&self) -> &str {
         let header = RequestHeader::decode(&mut Reader::request(&self.frame));
         header.ok().and_then(|header| header.client_id).unwrap_or_default()
     }
 
-    /// Where the client connects from, as Kafka writes it.
+    /// The client's address in Kafka's format.
     pub(crate) fn client_host(&self) -> String {
         format!("/{}", self.caller.peer.ip())
     }
 
-    /// Starts an answer: four bytes for the length, then the header.
+    /// Starts a response: a four-byte length placeholder, then the response header.
     pub(crate) fn answer_head(&self) -> Vec<u8> {
         let mut head = Vec::with_capacity(256);
         head.extend_from_slice(&[0; 4]);
         head.extend_from_slice(&self.correlation_id.to_be_bytes());
-        // A client reads this header before it knows what the broker speaks.
+        // ApiVersions always uses header version 0, because the client parses it before learning
+        // the broker's versions.
         if self.version.flexible && self.api != Api::ApiVersions {
             head.push(0);
         }
         head
     }
 
-    /// Who asked for what, without the request's own bytes, for answers that come later.
+    /// Drops the request's bytes, keeping the sender and header fields for a deferred response.
     pub(crate) fn without_body(mut self) -> Self {
         self.frame = Bytes::new();
         self.body_at = 0;
         self
     }
 
-    /// A whole answer.
+    /// Encodes a complete response with `body`.
     pub(crate) fn answer<'a, T: Wire<'a>>(&self, body: &T) -> Result<Answer, Broken> {
         let mut bytes = self.answer_head();
         let body_at = bytes.len();
@@ -236,7 +237,7 @@ impl Request {
         Ok(Answer::new(with_length(bytes, 0)))
     }
 
-    /// Puts into an answer that begins with it how long the client is held back, if that is longer than it says.
+    /// Raises the `throttle_time_ms` at the start of `body` to the client's current throttle time.
     fn say_held_back(&self, body: &mut [u8]) {
         let held_back = self.held_back(Account::held_back);
         if let Some(said) = body.first_chunk_mut().filter(|it| i32::from_be_bytes(**it) < held_back)
@@ -246,21 +247,23 @@ impl Request {
     }
 }
 
-/// The first of each name: a small request that repeats one must not make a huge answer.
+/// Removes duplicate names, so that a small request that repeats a name cannot cause a huge
+/// response.
 fn once_each<'a>(names: &[&'a str]) -> Vec<&'a str> {
     let mut seen = BTreeSet::new();
     names.iter().copied().filter(|name| seen.insert(*name)).collect()
 }
 
-/// Writes the length prefix of an answer whose pieces have `more_bytes` in total.
+/// Writes the length prefix of a response whose record slices total `more_bytes`.
 pub(crate) fn with_length(mut bytes: Vec<u8>, more_bytes: usize) -> Vec<u8> {
     let length = bytes.len() - 4 + more_bytes;
-    let length = i32::try_from(length).expect("an answer is far below 2 GiB");
+    let length = i32::try_from(length).expect("a response is far below 2 GiB");
     bytes[..4].copy_from_slice(&length.to_be_bytes());
     bytes
 }
 
-/// Where the first records of a produce request begin, if `front`, the beginning of its frame, says so.
+/// Returns the position of the first records in a produce request, if `front`, the start of its
+/// frame, is long enough to determine it.
 pub(crate) fn records_at(front: &[u8]) -> Option<usize> {
     let mut reader = Reader::request(front.get(PREFIX_BYTES..)?);
     let header = RequestHeader::decode(&mut reader).ok()?;
@@ -271,13 +274,13 @@ pub(crate) fn records_at(front: &[u8]) -> Option<usize> {
     Some(body_at + ProduceWalk::first_records_at(reader, header.version)?)
 }
 
-/// Whether a frame, with its length, asks what versions there are.
+/// Returns true if the length-prefixed frame is an ApiVersions request.
 pub(crate) fn is_api_versions(frame: &[u8]) -> bool {
     let key = Api::ApiVersions.key().to_be_bytes();
     frame.get(PREFIX_BYTES..).is_some_and(|header| header.starts_with(&key))
 }
 
-/// Handles one frame, length prefix removed.
+/// Handles one frame without its length prefix.
 pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: Nanos) -> Handled {
     if let Some(login) = connection.login.as_ref().filter(|login| login.is_bare()) {
         return Box::pin(login::handle_bare(login, connection, &frame)).await;
@@ -318,7 +321,8 @@ pub(crate) async fn handle(connection: &Rc<Connection>, frame: Bytes, arrived: N
                 return Box::pin(log_in(connection, login, &request)).await;
             }
             if api == Api::Produce && produce::is_transactional(&request) {
-                // It may have to wait for the transaction's coordinator, and what comes next waits for it.
+                // The request may have to wait for the transaction coordinator, and later requests
+                // must wait for it.
                 let rights = request.rights();
                 return Box::pin(produce::handle_transactional(request, rights)).await;
             }
@@ -353,13 +357,13 @@ fn reject_unsupported(connection: &Connection, frame: &[u8], error: &HeaderError
     Handled::Close("")
 }
 
-/// Whether native clients ask for it in Kafka's words, because frames of its own would say the same: who coordinates a
-/// producer's transactions, and how they go.
+/// Returns true for the Kafka APIs that native clients send wrapped in native frames, because
+/// native equivalents would be identical: coordinator lookup and transaction control.
 pub(in crate::server) const fn is_carried(api: Api) -> bool {
     matches!(api, Api::FindCoordinator | Api::InitProducerId | Api::TxnOffsetCommit | Api::EndTxn)
 }
 
-/// Serves such a request, given its own fields, and gives those of the answer.
+/// Serves a tunneled Kafka request, given its body, and returns the response body.
 pub(in crate::server) async fn serve_carried(
     connection: &Connection,
     (api, version): (Api, Version),
@@ -388,7 +392,7 @@ pub(in crate::server) async fn serve_carried(
     Ok(answer?.into_head().split_off(request.answer_head().len()))
 }
 
-/// Passes on what belongs to a login, or must not be served without one.
+/// Routes a SASL request, or one that requires authentication first, to the SASL session.
 async fn log_in(connection: &Connection, login: &Login, request: &Request) -> Handled {
     let body = &request.frame[request.body_at..];
     let message = login::Message { connection, api: request.api, version: request.version, body };
@@ -402,19 +406,21 @@ async fn log_in(connection: &Connection, login: &Login, request: &Request) -> Ha
     }
 }
 
-/// Serves each API with the function `handle` of its file, and makes [`SERVED`]. It is given the rights of who asks, and so
-/// cannot forget them without the compiler noticing; only what is `free` for everybody who may connect does without. One
-/// that is `queued` takes its request along and is answered later, while the next request is begun. Those between brokers come by the native
-/// protocol.
+/// Dispatches each API to the `handle` function of its module and defines [`SERVED`].
+///
+/// Each handler receives the authorizer as a parameter, so the compiler warns if one ignores it;
+/// only APIs marked `free` are open to every client. A `queued` handler takes ownership of its
+/// request and responds later, while the next request starts. The inter-broker APIs arrive only
+/// over the native protocol.
 macro_rules! serve {
     (between brokers [$($inner:ident)*] $($api:ident => $file:ident $($way:ident)?;)*) => {
-        /// What is served, and so advertised.
+        /// The APIs that are served and advertised.
         const SERVED: &[Api] = &[$(Api::$api),*];
 
         async fn serve(request: Request) -> Handled {
             match request.api {
                 $(Api::$api => serve!(@ request $file $($way)?),)*
-                $(Api::$inner)|* => Handled::Close("a request that only brokers may send, and not here"),
+                $(Api::$inner)|* => Handled::Close("an inter-broker request on a client listener"),
             }
         }
     };
@@ -510,10 +516,10 @@ fn owe(api: Api, answer: Result<Answer, Broken>) -> Handled {
 }
 
 fn close(error: &Broken) -> Handled {
-    tracing::info!(%error, "request refused");
+    tracing::info!(%error, "request failed; closing the connection");
     Handled::Close(match error {
         Broken::Decode(_) => "the request cannot be decoded",
-        Broken::Encode(_) | Broken::TooLarge(_) => "the answer cannot be encoded",
+        Broken::Encode(_) | Broken::TooLarge(_) => "the response cannot be encoded",
         Broken::StaleConnection => "EndTxn on an older connection than its transaction used",
         Broken::CutOff => "this broker is isolated from its cluster",
     })

@@ -1,9 +1,12 @@
-//! Logging in by SASL: what a client must say before its requests are served, and again when its login has run out (KIP-368).
-//! The messages are Kafka's in both dialects. Behind version 0 of SaslHandshake, which older clients send, they come bare: each
-//! with its length, and in no request (KIP-43, before KIP-152).
+//! SASL authentication: required before a client's requests are served, and again when its session
+//! expires (KIP-368).
 //!
-//! A failed login is answered with 58 after a delay that grows, and ends the connection. The answer and the time it takes
-//! do not tell whether the user exists.
+//! Both wire protocols use Kafka's SASL messages. After a version 0 SaslHandshake, which older
+//! clients send, the tokens are raw: length-prefixed and not wrapped in a request (KIP-43, before
+//! KIP-152).
+//!
+//! A failed authentication gets `SASL_AUTHENTICATION_FAILED` after an increasing delay, and the
+//! connection is closed. Neither the response nor its timing reveals whether the user exists.
 
 use std::cell::{Cell, RefCell};
 use std::future::ready;
@@ -34,58 +37,59 @@ use crate::shard::Shard;
 use crate::shard::listener::{Dialect, Listener};
 use crate::shard::metrics::{Count, Stage};
 
-/// The largest request before a login. With its length it fits the connection's own buffer, so strangers reserve none of the memory
-/// that producers wait for.
+/// Maximum request size before authentication. With its length prefix it fits the connection's own
+/// buffer, so unauthenticated clients use none of the request memory that producers need.
 pub(crate) const STRANGER_BYTES_MAX: u32 = 64 * 1024 - 4;
 
-/// All that a client learns of why.
+/// The only failure message that a client receives.
 const FAILED: &str = "Authentication failed: Invalid username or password";
 
-/// How far a connection has come in logging in.
+/// The SASL authentication state of one connection.
 pub(crate) struct Login {
-    /// Until then requests are served.
+    /// When the session expires; `None` before the first authentication.
     until: Cell<Option<Nanos>>,
     step: RefCell<Step>,
-    /// Whether the next frame is a message of the mechanism, and no request.
+    /// Whether the next frame is a raw SASL token rather than a request.
     is_bare: Cell<bool>,
-    /// By what the client is logged in. Another login over the same connection must be by the same.
+    /// The authenticated identity. Re-authentication must use the same mechanism and user.
     held: RefCell<Option<Held>>,
 }
 
-/// What the next message of a login is.
+/// The message that the SASL exchange expects next.
 enum Step {
-    /// The name of a mechanism.
+    /// A SaslHandshake that selects the mechanism.
     Choose,
     /// The mechanism's first message.
     Begin(Mechanism),
-    /// The client's proof.
+    /// The client's final SCRAM message, with its proof.
     Prove(Mechanism, Box<Server>),
-    /// That the client has heard that its token is not believed, as it says it.
+    /// The client's acknowledgement of the OAUTHBEARER error (RFC 7628).
     Resign,
 }
 
-/// A login that has succeeded.
+/// The result of a successful authentication.
 struct Held {
     mechanism: Mechanism,
     user: String,
-    /// The credential that it rests on, if it was a password: without it the login is over.
+    /// The SCRAM credential used, for password mechanisms. The session ends if it is changed or
+    /// deleted.
     credential: Option<(ScramMechanism, ScramCredential)>,
-    /// How long the proof itself holds.
+    /// The remaining validity of the token, if it expires.
     lasts: Option<Duration>,
 }
 
-/// What a message of a login leads to.
+/// The result of processing one SASL token.
 enum Outcome {
-    /// The client has something to say, too.
+    /// The exchange continues; holds the server's challenge.
     GoesOn(Vec<u8>),
-    /// It is who it says; with the last word of the mechanism.
+    /// Authentication succeeded; holds the server's final message.
     Done(Held, Vec<u8>),
-    /// It is not, or cannot say it; with the name it gave.
+    /// Authentication failed; holds the claimed user name and the reason.
     Failed(String, String),
 }
 
 impl Login {
-    /// Nobody has said anything.
+    /// Creates an unauthenticated session.
     pub(crate) fn new() -> Self {
         Self {
             until: Cell::new(None),
@@ -95,40 +99,41 @@ impl Login {
         }
     }
 
-    /// Whether a request that comes now is about the login, or must not be served without one: then it is for [`handle`].
+    /// Returns true if the request must go to [`handle`]: it is a SASL request, or it requires
+    /// authentication that is missing.
     pub(crate) fn takes(&self, api: Api, now: Nanos) -> bool {
         match api {
             Api::SaslHandshake | Api::SaslAuthenticate => true,
-            // Clients ask what there is before they choose.
+            // Clients send ApiVersions before the handshake.
             Api::ApiVersions if self.is_stranger() => !matches!(*self.step.borrow(), Step::Choose),
             _ => !self.holds(now),
         }
     }
 
-    /// Whether the next frame is for [`handle_bare`].
+    /// Returns true if the next frame must go to [`handle_raw`].
     pub(crate) fn is_bare(&self) -> bool {
         self.is_bare.get()
     }
 
-    /// Whether the client is logged in.
+    /// Returns true if the client is authenticated and its session has not expired.
     pub(crate) fn holds(&self, now: Nanos) -> bool {
         self.until.get().is_some_and(|until| now < until)
     }
 
-    /// Why a request is not served when there is no login.
+    /// The reason for closing a connection that sends a request without a valid session.
     pub(crate) fn missing(&self) -> &'static str {
         match self.is_stranger() {
-            true => "a request before the login",
+            true => "a request before authentication",
             false => "a request after the SASL session expired",
         }
     }
 
-    /// Whether the client has ever logged in here.
+    /// Returns true if the client has never authenticated on this connection.
     pub(crate) fn is_stranger(&self) -> bool {
         self.until.get().is_none()
     }
 
-    /// Whether the user still has the credential that he has logged in by.
+    /// Returns true if the credential that the session was authenticated with is still current.
     pub(crate) fn rests_on(&self, credentials: &ScramCredentials) -> bool {
         self.held.borrow().as_ref().is_none_or(|held| held.rests_on(credentials))
     }
@@ -142,24 +147,24 @@ impl Held {
     }
 }
 
-/// A message of a login, in whatever frame it came.
+/// A SASL request from either wire protocol.
 pub(crate) struct Message<'a> {
     pub(crate) connection: &'a Connection,
     pub(crate) api: Api,
     pub(crate) version: Version,
-    /// The request's own fields.
+    /// The request body, without its header.
     pub(crate) body: &'a [u8],
 }
 
-/// The response's own fields.
+/// The body of a SASL response.
 pub(crate) struct Reply {
     pub(crate) body: Vec<u8>,
-    /// The connection ends behind it.
+    /// Whether to close the connection after this response.
     pub(crate) is_last: bool,
 }
 
 impl Reply {
-    /// What becomes of the connection with this reply, in its frame.
+    /// Returns the connection's next action, given this response in its frame.
     pub(crate) fn handled(&self, answer: Answer) -> Handled {
         let answer = Pending::Ready(answer);
         match self.is_last {
@@ -169,7 +174,7 @@ impl Reply {
     }
 }
 
-/// A login that cannot be read, or not be answered.
+/// A SASL request that cannot be decoded, or a response that cannot be encoded.
 #[derive(Debug, thiserror::Error)]
 enum Broken {
     #[error(transparent)]
@@ -190,10 +195,11 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Takes what comes on a connection that is not logged in, or is about to log in again.
+/// Handles a request on a connection that is unauthenticated or re-authenticating.
 ///
 /// # Errors
-/// Why the connection must be closed.
+/// Returns the reason for closing the connection if the request is malformed or is not a SASL
+/// request.
 pub(crate) async fn handle(login: &Login, message: &Message<'_>) -> Result<Reply, &'static str> {
     let answered = match message.api {
         Api::SaslHandshake => choose(login, message),
@@ -201,12 +207,12 @@ pub(crate) async fn handle(login: &Login, message: &Message<'_>) -> Result<Reply
         _ => return Err(login.missing()),
     };
     answered.map_err(|error| {
-        tracing::info!(peer = %message.connection.peer, %error, "a login that cannot be decoded");
-        "a login that cannot be decoded"
+        tracing::info!(peer = %message.connection.peer, %error, "malformed SASL request");
+        "malformed SASL request"
     })
 }
 
-/// SaslHandshake: the client names its mechanism.
+/// Handles SaslHandshake, which selects the mechanism.
 fn choose(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
     let body = message.decode::<SaslHandshakeRequest<'_>>()?;
     let listener = Rc::clone(&message.connection.caller().listener);
@@ -218,7 +224,8 @@ fn choose(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
         |mechanism: Mechanism| held.as_ref().is_some_and(|held| held.mechanism != mechanism);
     let is_bare = message.version.number == 0;
     let error_code = match chosen {
-        // Bare messages have no place in native frames, nor between the answers to requests that are under way.
+        // Raw tokens cannot be carried in native frames, or interleaved with responses during
+        // re-authentication.
         _ if is_bare && (listener.dialect != Dialect::Kafka || !login.is_stranger()) => {
             ErrorCode::UnsupportedVersion
         }
@@ -233,7 +240,7 @@ fn choose(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
     message.reply(&SaslHandshakeResponse { error_code, mechanisms }, error_code.is_error())
 }
 
-/// SaslAuthenticate: one message of the mechanism.
+/// Handles SaslAuthenticate, which carries one token of the mechanism.
 async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Broken> {
     let body = message.decode::<SaslAuthenticateRequest<'_>>()?;
     match exchange(login, message.connection, body.auth_bytes).await {
@@ -254,10 +261,11 @@ async fn authenticate(login: &Login, message: &Message<'_>) -> Result<Reply, Bro
     }
 }
 
-/// Takes a bare message of the mechanism. There are no words for a failure: the connection ends, as in Kafka.
+/// Handles a raw SASL token. This framing cannot express an error, so a failure closes the
+/// connection, as in Kafka.
 pub(crate) async fn handle_bare(login: &Login, connection: &Connection, said: &[u8]) -> Handled {
     let Ok((answer, _)) = exchange(login, connection, said).await else {
-        return Handled::Close("the login has failed");
+        return Handled::Close("authentication failed");
     };
     login.is_bare.set(login.is_stranger());
     let length = u32::try_from(answer.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -265,10 +273,12 @@ pub(crate) async fn handle_bare(login: &Login, connection: &Connection, said: &[
     Handled::Owe(Pending::Ready(answer), Stage::OtherTotal)
 }
 
-/// Takes one message of the mechanism. Gives the answer to it and, if that completes the login, for how long that holds.
+/// Processes one SASL token. Returns the server's token and, if authentication is complete, the
+/// session lifetime.
 ///
 /// # Errors
-/// What the client is told before its connection ends.
+/// Returns the error code and message for the client if authentication fails or no handshake came
+/// first.
 async fn exchange(
     login: &Login,
     connection: &Connection,
@@ -296,10 +306,10 @@ async fn exchange(
     }
     let outcome = match outcome {
         Outcome::Done(held, _) if !held.rests_on(shard.view.image().scram_credentials()) => {
-            Outcome::Failed(held.user, "the password has changed during the login".to_owned())
+            Outcome::Failed(held.user, "the password changed during authentication".to_owned())
         }
         Outcome::Done(held, _) if is_another(login, &held) => {
-            Outcome::Failed(held.user, "another user than before on this connection".to_owned())
+            Outcome::Failed(held.user, "re-authentication as a different user".to_owned())
         }
         outcome => outcome,
     };
@@ -328,7 +338,8 @@ async fn exchange(
     }
 }
 
-/// Who has this name and password, said as in PLAIN. A failure takes as long here as in a login.
+/// Authenticates a user name and password in PLAIN format, for HTTP Basic, and returns the user. A
+/// failure is delayed as in SASL.
 pub(crate) async fn visitor(shard: &Rc<Shard>, peer: SocketAddr, plain: &[u8]) -> Option<String> {
     let began = shard.world.now();
     match by_password(shard, plain).await {
@@ -345,18 +356,19 @@ pub(crate) async fn visitor(shard: &Rc<Shard>, peer: SocketAddr, plain: &[u8]) -
     }
 }
 
-/// Counts a failed login and waits as long as its answer must take. That is counted from when it `began`: how long the password was
-/// hashed would tell of the user.
+/// Records a failed authentication and waits out its delay. The delay is measured from `began`,
+/// because the time spent hashing would reveal information about the user.
 async fn pay_for_failure(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
     shard.metrics.add(Count::NotAdmitted, 1);
     let name = user.to_owned();
     let note = move |there: Rc<Shard>| ready(there.network.logins.failed(from, &name, began));
-    // A broker that stops has no more logins.
+    // Shard 0 is unreachable only during shutdown, when no delay is needed.
     let delay = shard.on(ShardId(0), note).await.unwrap_or_default();
     shard.world.sleep_until(began + delay).await;
 }
 
-/// After failures the right password takes as long as a wrong one, or nobody who guesses would have to wait for his answer.
+/// Delays a success that follows failures as long as a failure. Otherwise an attacker could treat
+/// any slow response as a wrong guess without waiting for it.
 async fn pay_for_success(shard: &Rc<Shard>, (from, user): (IpAddr, &str), began: Nanos) {
     let name = user.to_owned();
     let paid = shard.on(ShardId(0), move |there: Rc<Shard>| async move {
@@ -372,7 +384,8 @@ fn is_another(login: &Login, now: &Held) -> bool {
     login.held.borrow().as_ref().is_some_and(|before| before.user != now.user)
 }
 
-/// PLAIN: the password is checked against a credential of SCRAM, on another thread because that takes milliseconds.
+/// PLAIN: verifies the password against a SCRAM credential, on another thread because hashing takes
+/// milliseconds.
 async fn by_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
     let Some((user, password)) = plain::parse(message) else {
         return Outcome::Failed(String::new(), "malformed PLAIN message".to_owned());
@@ -399,15 +412,15 @@ async fn by_password(shard: &Rc<Shard>, message: &[u8]) -> Outcome {
     }
 }
 
-/// OAUTHBEARER: the token is checked by keys that are here already. One that is not believed is answered at first as if
-/// there were more to say, because clients expect that.
+/// OAUTHBEARER: validates the token with the keys already loaded. An invalid token first gets an
+/// error challenge, as clients expect (RFC 7628).
 fn by_token(shard: &Rc<Shard>, login: &Login, listener: &Listener, message: &[u8]) -> Outcome {
     let resign = |reason: String| {
         *login.step.borrow_mut() = Step::Resign;
         Outcome::Failed(String::new(), reason)
     };
     let Some(tokens) = &listener.tokens else {
-        return resign("there are no keys".to_owned());
+        return resign("no token signing keys are configured".to_owned());
     };
     let Some(token) = token::parse(message) else {
         return resign("malformed OAUTHBEARER message".to_owned());
@@ -417,7 +430,8 @@ fn by_token(shard: &Rc<Shard>, login: &Login, listener: &Listener, message: &[u8
     match keys.check(&token, &tokens.expected, now_ms) {
         Ok(bearer) => {
             let left = u64::try_from(bearer.expires_ms.saturating_sub(now_ms)).unwrap_or(0);
-            // One that is believed only because clocks differ holds for a moment, not for ever.
+            // A token accepted only because of clock skew gets a 1 ms session, since 0 would mean
+            // unlimited.
             let lasts = Some(Duration::from_millis(left.max(1)));
             let mechanism = Mechanism::OauthBearer;
             let held = Held { mechanism, user: bearer.user, credential: None, lasts };
@@ -426,7 +440,7 @@ fn by_token(shard: &Rc<Shard>, login: &Login, listener: &Listener, message: &[u8
         Err(error) => {
             if keys.lacks_key_of(&token) {
                 let name = listener.name.clone();
-                // Shard 0 looks for new keys. Nobody waits for that: clients try again.
+                // Trigger a JWKS refresh on shard 0 without waiting for it; the client will retry.
                 if shard.id == ShardId(0) {
                     shard.miss_token_key(&name);
                 } else {
@@ -442,7 +456,7 @@ fn by_token(shard: &Rc<Shard>, login: &Login, listener: &Listener, message: &[u8
 }
 
 fn decoy_key(shard: &Shard) -> Vec<u8> {
-    // Before the first credential there is nobody to be told apart.
+    // Until the first credential exists, there are no real users to hide among decoys.
     shard.view.image().decoy_key().map(|key| key.0.clone()).unwrap_or_default()
 }
 

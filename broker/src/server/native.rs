@@ -1,8 +1,9 @@
-//! The native dialect: by frame kind to the file that serves it.
+//! The native protocol: dispatches each frame by kind to its handler.
 //!
-//! As in the Kafka dialect a frame is handled to its end before the next of its connection is begun, save for
-//! produce, which is answered when it is on disk; answers leave in the order of their requests.
-//! `docs/native-protocol.md` says which errors end a connection and which are answered.
+//! As with the Kafka protocol, a frame is handled completely before the next one on its connection
+//! starts, except for produce, whose response is sent once it is durable. Responses are sent in
+//! request order. `docs/native-protocol.md` lists which errors close the connection and which get a
+//! response.
 
 use std::rc::Rc;
 
@@ -37,28 +38,29 @@ mod producer;
 mod replica;
 mod topics;
 
-/// What a peer may send before its hello was answered and it has logged in: far more than any hello, far less than a produce.
+/// Maximum frame size before the handshake and authentication are complete: far more than any
+/// handshake needs, far less than a produce.
 const STRANGER_BYTES_MAX: usize = 64 * 1024;
-/// The longest explanation in an answer, in bytes. What clients sent is part of some.
+/// Maximum length of an error message in a response, in bytes. Some messages quote client input.
 const MESSAGE_BYTES_MAX: usize = 512;
-/// An encoder that has grown beyond this is not kept.
+/// The shard's encoder is replaced if it grows beyond this size.
 const ENCODER_KEEP_BYTES: usize = 256 * 1024;
 
-/// One request: who asks, and the frame.
+/// A native request: its sender and frame.
 struct Request<'a> {
     connection: &'a Connection,
     shard: &'a Rc<Shard>,
-    /// The frame's bytes; what is appended on other shards keeps a reference to them.
+    /// The frame's bytes. Appends on other shards keep a reference to them.
     bytes: &'a Bytes,
     frame: Frame<'a>,
     arrived: Nanos,
-    /// What the peer may do.
+    /// Authorizes the peer's operations.
     rights: Rights,
-    /// What its requests cost the client, where there are quotas.
+    /// The client's quota state, if any quotas are configured.
     account: Option<Rc<Account>>,
 }
 
-/// Why a request gets an [`Refusal`] instead of its answer, or ends its connection.
+/// A failure that results in an error response or closes the connection.
 #[derive(Debug, thiserror::Error)]
 enum Fault {
     #[error(transparent)]
@@ -68,14 +70,14 @@ enum Fault {
 }
 
 impl Fault {
-    /// A refusal of the whole request.
+    /// Creates an error that rejects the whole request.
     fn refused(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Refused(control::Refusal { code, message: message.into() })
     }
 }
 
 impl Request<'_> {
-    /// Copies a head out of the shard's encoder.
+    /// Encodes a frame head with the shard's encoder and returns a copy.
     fn encode(
         &self,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
@@ -83,7 +85,7 @@ impl Request<'_> {
         encode_answer(self.shard, self.frame.correlation(), encode)
     }
 
-    /// An answer without a payload.
+    /// Encodes a response without a payload.
     fn answer(
         &self,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
@@ -91,7 +93,7 @@ impl Request<'_> {
         Ok(Answer::new(self.encode(encode)?))
     }
 
-    /// Tells the audit log what the peer wanted to change, and what became of each.
+    /// Writes the requested changes and their results to the audit log.
     fn note<'n>(&self, names: impl Iterator<Item = &'n str>, outcomes: &[Outcome<'_>]) {
         let what = format!("{:?}", self.frame.kind());
         let told = names.zip(outcomes.iter().map(|it| it.error));
@@ -112,7 +114,7 @@ fn encode_answer(
     head
 }
 
-/// The whole length of the frame at the front of the buffer, if its prefix is there.
+/// Returns the length of the frame at the start of the buffer, if its prefix has arrived.
 pub(crate) fn frame_bytes(connection: &Connection, buffer: &[u8]) -> Result<Option<usize>, String> {
     let is_stranger = connection.login.as_ref().is_some_and(|login| login.is_stranger());
     let max_bytes = if connection.greeted.get() && !is_stranger {
@@ -123,7 +125,7 @@ pub(crate) fn frame_bytes(connection: &Connection, buffer: &[u8]) -> Result<Opti
     frame_size(buffer, max_bytes).map_err(|error| error.to_string())
 }
 
-/// The largest frame this broker takes.
+/// The maximum frame size that this broker accepts.
 fn frame_bytes_max(shard: &Shard) -> usize {
     FRAME_BYTES_MAX.min(shard.config.limits.request_max_bytes as usize)
 }
@@ -152,7 +154,7 @@ pub(crate) async fn handle(connection: &Rc<Connection>, bytes: Bytes, arrived: N
         true => Rights::all(),
         false => Rights::of(shard, &connection.caller()),
     };
-    // Brokers have no quotas, also before they have proven what they are.
+    // Frames that brokers send are exempt from quotas, even before the broker has authenticated.
     let is_free = matches!(frame.kind(), Kind::Hello | Kind::KafkaCall | Kind::ReplicaFetch);
     let account =
         if is_free || connection.is_broker.get() { None } else { connection.native_account() };
@@ -165,8 +167,8 @@ pub(crate) async fn handle(connection: &Rc<Connection>, bytes: Bytes, arrived: N
 }
 
 fn close(connection: &Connection, error: &FrameError) -> Handled {
-    tracing::info!(peer = %connection.peer, %error, "a frame that cannot be trusted");
-    Handled::Close("a frame that cannot be trusted")
+    tracing::info!(peer = %connection.peer, %error, "invalid frame");
+    Handled::Close("invalid frame")
 }
 
 async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
@@ -179,14 +181,15 @@ async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
         Kind::KafkaCall => !kafka_call::is_for_clients(request)?,
         _ => false,
     };
-    // Brokers of older releases prove nothing; they know neither rights nor other listeners.
+    // Brokers of older releases do not authenticate, but they also support neither ACLs nor
+    // additional listeners.
     let needs_proof = || {
         request.rights.are_checked() || request.connection.caller().listener.name != NATIVE_LISTENER
     };
     if is_for_brokers && !request.connection.is_broker.get() && needs_proof() {
-        // Whoever is one comes again and proves it.
+        // Close the connection; a real broker reconnects and authenticates.
         request.connection.client.leave();
-        let message = "this is for brokers of the cluster, and the caller has not proven to be one";
+        let message = "this request is only for brokers, and the sender has not authenticated as one";
         return Err(Fault::refused(ErrorCode::ClusterAuthorizationFailed, message));
     }
     let answer = match kind {
@@ -214,7 +217,7 @@ async fn serve(request: &Request<'_>) -> Result<Handled, Fault> {
         | Kind::SnapshotPiece
         | Kind::Greet
         | Kind::Quorum => {
-            Err(Fault::refused(ErrorCode::MismatchedEndpointType, "this is for a coordinator"))
+            Err(Fault::refused(ErrorCode::MismatchedEndpointType, "this request is for a coordinator, not a broker"))
         }
         Kind::Error => {
             Err(Fault::refused(ErrorCode::InvalidRequest, "an error frame is not a valid request"))
@@ -231,7 +234,7 @@ fn refuse(shard: &Shard, correlation: u64, fault: &Fault) -> Handled {
     owe(refusal(shard, correlation, fault), Stage::OtherTotal)
 }
 
-/// The answer to a request that failed as a whole.
+/// Builds the error response for a request that failed as a whole.
 fn refusal(shard: &Shard, correlation: u64, fault: &Fault) -> Answer {
     let (code, message) = match fault {
         Fault::Frame(error) => (error.code(), error.to_string()),
@@ -244,13 +247,13 @@ fn refusal(shard: &Shard, correlation: u64, fault: &Fault) -> Answer {
     Answer::new(head.expect("a code and a short message fit every frame"))
 }
 
-/// An explanation without what goes beyond the limit.
+/// Truncates an error message to `MESSAGE_BYTES_MAX`.
 fn brief(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
 }
 
-/// What a client is told about a partition that is not found here. Native clients name topics by id: if nobody
-/// knows the id, the topic is gone, whatever partitions it had.
+/// Refines the error for a partition that was not found. Native clients identify topics by id, so
+/// an unknown id is reported as `UnknownTopicId`.
 fn not_found(image: &Image, partition: TopicPartition, code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition if image.topic(partition.topic).is_none() => {

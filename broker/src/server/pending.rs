@@ -1,4 +1,4 @@
-//! An answer that is owed: known already, or waiting for the disk.
+//! A pending response, which is either complete or waiting for the disk.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -8,33 +8,34 @@ use crate::partitions::answer::Answer;
 use crate::partitions::append::Appending;
 use crate::shard::Shard;
 
-/// Turns the outcome of an append into a dialect's answer.
+/// Encodes the results of a produce in one wire protocol.
 pub(crate) trait AppendReply {
-    /// Encodes the answer; `appending` is settled.
+    /// Encodes the response. `produce` must be settled.
     fn answer(&self, appending: &Appending) -> Answer;
 }
 
-/// What a connection owes for one request.
+/// The pending response to one request.
 pub(crate) enum Pending {
-    /// The answer itself; taken once.
+    /// A complete response.
     Ready(Answer),
-    /// Batches that have their offsets and wait to be durable. Boxed: what is owed is moved a dozen times on its way.
+    /// A produce whose batches have offsets but are not durable yet. Boxed because this enum is
+    /// moved about a dozen times per request.
     Append { appending: Box<Appending>, reply: Box<dyn AppendReply> },
-    /// Anything else that has its place in the order of things and waits to be durable.
+    /// Any other request whose order is fixed but whose response is not complete yet.
     Later(Later),
 }
 
-/// An answer in the making.
+/// A response that a future is still computing.
 pub(crate) struct Later {
     making: Pin<Box<dyn Future<Output = Answer>>>,
     made: Option<Answer>,
-    /// The bytes that it holds meanwhile.
+    /// The memory held meanwhile, in bytes.
     bytes: usize,
 }
 
 impl Later {
-    /// Begins to make an answer. What happens up to its first wait has happened when this returns, so requests that
-    /// begin one after the other keep their order.
+    /// Starts `future` by polling it once. Its code up to the first await runs before this returns,
+    /// which preserves the order of requests.
     pub(crate) fn begin(making: impl Future<Output = Answer> + 'static, bytes: usize) -> Self {
         let mut later = Self { making: Box::pin(making), made: None, bytes };
         later.is_made();
@@ -42,7 +43,7 @@ impl Later {
     }
 
     fn is_made(&mut self) -> bool {
-        // A real waiter polls again with its own waker.
+        // A no-op waker is enough: the task that awaits the response polls again with its own.
         let mut nobody = Context::from_waker(Waker::noop());
         if self.made.is_none()
             && let Poll::Ready(answer) = self.making.as_mut().poll(&mut nobody)
@@ -54,7 +55,7 @@ impl Later {
 }
 
 impl Pending {
-    /// The bytes this answer holds in memory, as far as they are known.
+    /// The memory held by this response, as far as it is known, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Ready(answer) => answer.bytes(),
@@ -63,7 +64,7 @@ impl Pending {
         }
     }
 
-    /// Whether the answer can be given without waiting.
+    /// Returns true if the response is available without waiting.
     pub(crate) fn is_ready(&mut self, shard: &Shard) -> bool {
         match self {
             Self::Ready(_) => true,
@@ -72,7 +73,7 @@ impl Pending {
         }
     }
 
-    /// Waits until the answer can be given, and gives it.
+    /// Waits for the response and returns it.
     pub(crate) async fn settle(self, shard: &Rc<Shard>) -> Answer {
         match self {
             Self::Ready(answer) => answer,

@@ -1,7 +1,8 @@
-//! What the sender of a request may do: the cluster's rules, decided once for each topic and connection.
+//! Authorizes requests against the cluster's ACLs, caching topic decisions per connection.
 //!
-//! `serve!` in `server/kafka.rs` gives every handler the [`Rights`] of its caller, unless the API's row says that it is
-//! free. Without `authorization` in the configuration everybody may do everything, and that costs a comparison.
+//! `serve!` in `server/kafka.rs` passes every handler the [`Authorizer`] of its caller, unless the
+//! API is marked `free`. Without `authorization` in the configuration every operation is allowed,
+//! at the cost of one comparison.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -22,14 +23,14 @@ use crate::server::caller::Caller;
 use crate::shard::Shard;
 use crate::shard::who::Who;
 
-/// Decisions about topics that a connection remembers; beyond that it begins anew.
+/// Maximum number of cached topic decisions per connection; the cache is cleared when it is full.
 const REMEMBERED_MAX: usize = 4_096;
 
-/// What somebody may do, by the rules that counted when the request arrived.
+/// Authorizes one caller's operations, using the ACLs in effect when the request arrived.
 #[derive(Clone)]
 pub(crate) struct Rights(Option<Checked>);
 
-/// Who asks, and by which rules.
+/// The caller and the ACLs to check against.
 #[derive(Clone)]
 struct Checked {
     shard: Rc<Shard>,
@@ -37,17 +38,17 @@ struct Checked {
     acls: Rc<Acls>,
 }
 
-/// What a caller carries along, so that the next request need not decide again.
+/// Per-caller cache of authorization decisions.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
     who: OnceCell<Arc<Who>>,
-    /// The rules by which `topics` were decided: a change makes new ones.
+    /// The ACLs that `topics` was computed from. The cache is cleared when they change.
     acls: RefCell<Option<Rc<Acls>>>,
     topics: RefCell<Map<(TopicId, Operation), bool>>,
 }
 
 impl Rights {
-    /// Those of a caller, as of now.
+    /// Creates an authorizer for `caller` with the current ACLs.
     pub(crate) fn of(shard: &Rc<Shard>, caller: &Rc<Caller>) -> Self {
         let checked = shard.config.authorization.as_ref().map(|_| Checked {
             shard: Rc::clone(shard),
@@ -57,22 +58,23 @@ impl Rights {
         Self(checked)
     }
 
-    /// Those of somebody who may do everything: another broker of the cluster that has proven to be one.
+    /// Creates an authorizer that allows everything, for an authenticated broker of the cluster.
     pub(crate) const fn all() -> Self {
         Self(None)
     }
 
-    /// Whether there are rules at all.
+    /// Returns true if ACLs are enforced for this caller.
     pub(crate) fn are_checked(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Who it is, for what another shard decides; `None` if he may do everything.
+    /// Returns the caller's identity for authorization on another shard, or `None` if everything is
+    /// allowed.
     pub(crate) fn who(&self) -> Option<Arc<Who>> {
         self.0.as_ref().map(|checked| Arc::clone(checked.who()))
     }
 
-    /// Whether a topic may be used so.
+    /// Authorizes an operation on a topic. A denial is audited.
     pub(crate) fn topic(&self, operation: Operation, topic: &Topic) -> bool {
         let Some(checked) = &self.0 else { return true };
         let may = checked.topic(operation, topic);
@@ -82,13 +84,14 @@ impl Rights {
         may
     }
 
-    /// Whether a topic is listed: nobody tried anything that he may not.
+    /// Returns true if the caller may describe the topic. Used to filter listings, so a denial is
+    /// not audited.
     pub(crate) fn sees_topic(&self, topic: &Topic) -> bool {
         self.0.as_ref().is_none_or(|checked| checked.topic(Operation::Describe, topic))
     }
 
-    /// The same for a topic that a client names, whether it is there or not: who is refused does not learn which. An id that
-    /// nobody has, for which clients send no name, is no secret.
+    /// Authorizes an operation on a topic that may not exist, so that a denial does not reveal
+    /// whether it does. An unknown topic id, for which `name` is empty, is allowed.
     pub(crate) fn named(
         &self,
         operation: Operation,
@@ -101,12 +104,13 @@ impl Rights {
         }
     }
 
-    /// The same by id; one that nobody has is no secret.
+    /// Authorizes an operation on a topic by id. An unknown id is allowed, since it reveals
+    /// nothing.
     pub(crate) fn id(&self, operation: Operation, image: &Image, topic: TopicId) -> bool {
         self.0.is_none() || image.topic(topic).is_none_or(|topic| self.topic(operation, topic))
     }
 
-    /// Those of the named topics that may not be used so. Nobody who is refused learns whether they are there.
+    /// Returns the topics in `names` on which `operation` is denied, whether or not they exist.
     pub(crate) fn refused<'a>(
         &self,
         operation: Operation,
@@ -121,7 +125,7 @@ impl Rights {
         distinct.into_iter().filter(|name| !may(name)).collect()
     }
 
-    /// Whether something may be done. A refusal is counted and noted.
+    /// Authorizes an operation on a resource. A denial is counted and audited.
     pub(crate) fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         let Some(checked) = &self.0 else { return true };
         let may = checked.decide(operation, resource, name);
@@ -131,17 +135,17 @@ impl Rights {
         may
     }
 
-    /// The same where it only decides what is listed or said: nobody tried anything that he may not.
+    /// Like [`Self::authorize`], but does not audit a denial. Used to filter what a response shows.
     pub(crate) fn sees(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
         self.0.as_ref().is_none_or(|checked| checked.decide(operation, resource, name))
     }
 
-    /// Whether something may be done with the cluster.
+    /// Authorizes an operation on the cluster.
     pub(crate) fn cluster(&self, operation: Operation) -> bool {
         self.may(operation, ResourceType::Cluster, CLUSTER)
     }
 
-    /// The same as a result: what is refused is told so.
+    /// Like [`Self::authorize`], but returns a denial as an API error.
     pub(crate) fn check(
         &self,
         operation: Operation,
@@ -151,12 +155,13 @@ impl Rights {
         if self.may(operation, resource, name) { Ok(()) } else { Err(refusal(resource)) }
     }
 
-    /// Whether records may be written by an idempotent producer: by whoever may write to any topic at all.
+    /// Authorizes idempotent writes, which IdempotentWrite on the cluster or Write on any topic
+    /// allows.
     pub(crate) fn idempotent(&self) -> bool {
         let Some(checked) = &self.0 else { return true };
         let who = checked.who();
         let may = checked.decide(Operation::IdempotentWrite, ResourceType::Cluster, CLUSTER)
-            // A name that no rule is about, unless it is about many.
+            // Probe with a dummy topic name, as Kafka does, to match wildcard ACLs.
             || checked.decide(Operation::Write, ResourceType::Topic, "hardcode")
             || checked.acls.allow_any(who.subject(), Operation::Write, ResourceType::Topic);
         if !may {
@@ -165,7 +170,8 @@ impl Rights {
         may
     }
 
-    /// All that may be done with something, as bits (KIP-430), or the number that says that the client did not ask.
+    /// Returns the bit field of operations allowed on a resource (KIP-430), or `i32::MIN` if the
+    /// client did not request it.
     pub(crate) fn operations(&self, asked: bool, resource: ResourceType, name: &str) -> i32 {
         if !asked {
             return i32::MIN;
@@ -215,7 +221,7 @@ impl Checked {
     }
 }
 
-/// What is answered to who may not do something with a resource of this kind.
+/// The error code for a denied operation on this resource type.
 pub(crate) const fn code(resource: ResourceType) -> ErrorCode {
     match resource {
         ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
@@ -226,7 +232,7 @@ pub(crate) const fn code(resource: ResourceType) -> ErrorCode {
     }
 }
 
-/// The same in Kafka's words.
+/// Kafka's error message for a denied operation on this resource type.
 pub(crate) const fn words(resource: ResourceType) -> &'static str {
     match resource {
         ResourceType::Topic => "Topic authorization failed.",
@@ -237,18 +243,19 @@ pub(crate) const fn words(resource: ResourceType) -> &'static str {
     }
 }
 
-/// Both together.
+/// The API error for a denied operation on this resource type.
 pub(crate) fn refusal(resource: ResourceType) -> Refusal {
     Refusal { code: code(resource), message: words(resource).to_owned() }
 }
 
-/// What is answered to who asks for rules where none are kept.
+/// The error for ACL requests when authorization is disabled.
 pub(crate) fn disabled() -> Refusal {
     let message = "No Authorizer is configured.".to_owned();
     Refusal { code: ErrorCode::SecurityDisabled, message }
 }
 
-/// Whether configs of a resource may be described or altered. Those of brokers and of clients' metrics belong to the cluster.
+/// Authorizes describing or altering a resource's configs. Broker and client metrics configs
+/// require permission on the cluster.
 pub(crate) fn may_configure(
     rights: &Rights,
     operation: Operation,
@@ -262,8 +269,8 @@ pub(crate) fn may_configure(
     }
 }
 
-/// Creates missing topics on first use, as far as the client may; says of the others why they are not there. Who may not even
-/// describe a topic does not create it either.
+/// Auto-creates the missing topics that the client may create, and returns the errors for the
+/// others. A topic that the client may not describe is not created either.
 pub(crate) async fn create_allowed(
     shard: &Rc<Shard>,
     rights: &Rights,
@@ -289,7 +296,7 @@ pub(crate) async fn create_allowed(
     }
     names.retain(|name| shard.view.image().topic_id(name).is_none());
     if account.is_some_and(|it| it.may_change(shard.world.now()).is_err()) {
-        // They stay unknown, and clients ask again.
+        // Over the mutation quota: the topics are reported as unknown, and the client retries.
         return failed;
     }
     failed.extend(create_missing(shard, &names).await);

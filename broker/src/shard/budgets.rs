@@ -1,8 +1,9 @@
-//! What users, clients and addresses have left of their quotas (KIP-13, KIP-546): one account for each, whichever shard serves
-//! them.
+//! Quota usage of users, client ids and IP addresses (KIP-13, KIP-546): one bucket per entity,
+//! shared by all shards.
 //!
-//! An account is one number, the moment at which everything is paid for, so shards change it without a lock. One that owes
-//! nothing and has saved up all it can is as good as none, and its place may be another's.
+//! A bucket is a single timestamp, the time at which its usage is paid off, so shards update it
+//! without a lock. A bucket with no debt and a full burst allowance is equivalent to a new one, so
+//! its slot can be reused.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -15,15 +16,16 @@ use runtime::Nanos;
 use crate::shard::limits::BrokerLimits;
 use crate::shard::quota::BURST;
 
-/// How many accounts can be in use at the same time.
+/// Maximum number of buckets in use at the same time.
 const PLACES: usize = 8_192;
-/// How many places are tried for one. If all are in use the last one is shared: its owners have less then, never more.
+/// Number of slots probed for a bucket. If all are in use, the last one is shared, which can only
+/// lower its owners' rates.
 const TRIES: usize = 32;
 /// A client that reconnects instead of waiting must not build up hours of throttle time for every
 /// client that shares its quota. Kafka forgets usage when its quota window has passed.
 const CARRIED_DEBT_MAX: Duration = Duration::from_secs(300);
 
-/// The accounts of a whole broker.
+/// The quota buckets of the whole broker.
 #[derive(Debug)]
 pub(crate) struct Budgets {
     places: Box<[Account]>,
@@ -31,14 +33,15 @@ pub(crate) struct Budgets {
     pub(super) limits: BrokerLimits,
 }
 
-/// Whose it is, by a hash that nobody outside can know, and when all is paid for: in nanoseconds, and later by [`BURST`].
+/// One slot: a randomly keyed hash of the owner, and the time at which its usage is paid off, in
+/// nanoseconds and offset by [`BURST`].
 #[derive(Debug, Default)]
 struct Account {
     owner: AtomicU64,
     paid: AtomicU64,
 }
 
-/// What is left of one quota, for those who share it.
+/// A handle to the bucket of one quota, shared by all clients that the quota applies to.
 #[derive(Debug)]
 pub(crate) struct Budget {
     budgets: Arc<Budgets>,
@@ -54,14 +57,14 @@ impl Default for Budgets {
 }
 
 impl Budgets {
-    /// The account of those who share a quota of this amount. Another amount than before begins anew.
+    /// Returns the budget for an entity's quota. Changing `amount` starts a fresh bucket.
     pub(crate) fn of(self: &Arc<Self>, entity: &Entity, key: QuotaKey, amount: Amount) -> Budget {
         let per_second = match key {
-            // In seconds of a core.
+            // Convert the percentage to CPU seconds per second.
             QuotaKey::RequestPercentage => amount.get() / 100.0,
             _ => amount.get(),
         };
-        // Nobody's is 0.
+        // 0 marks an unused slot.
         let owner = self.hasher.hash_one((entity, key, amount)).max(1);
         Budget { budgets: Arc::clone(self), owner, per_second }
     }
@@ -82,7 +85,7 @@ impl Budgets {
 }
 
 impl Budget {
-    /// Takes what has happened already; how long until that is paid for.
+    /// Charges usage that has already occurred and returns the resulting throttle time.
     pub(crate) fn owe(&self, now: Nanos, cost: f64) -> Duration {
         self.pay(now, cost, |_wait| true).0
     }
@@ -106,10 +109,10 @@ impl Budget {
         self.per_second
     }
 
-    /// Takes what something costs, if anything is left.
+    /// Charges `cost` if the quota is not exceeded.
     ///
     /// # Errors
-    /// Nothing is left; how long until something is.
+    /// Returns the time to wait if the quota is exceeded.
     pub(crate) fn ask(&self, now: Nanos, cost: f64) -> Result<(), Duration> {
         match self.pay(now, cost, |wait| wait.is_zero()) {
             (_, true) => Ok(()),
@@ -117,13 +120,13 @@ impl Budget {
         }
     }
 
-    /// Pays if `pays` says so of the time that is still to be waited for what was taken before. How long has to be waited then, and whether
-    /// it was paid.
+    /// Charges `cost` if `should_charge` accepts the current throttle time. Returns the resulting
+    /// throttle time and whether the cost was charged.
     fn pay(&self, now: Nanos, cost: f64, pays: impl Fn(Duration) -> bool) -> (Duration, bool) {
         let now = now.get();
         let saved_up = u64::try_from(BURST.as_nanos()).unwrap_or(u64::MAX);
         let wait = |paid: u64| Duration::from_nanos(paid.saturating_sub(now + saved_up));
-        // As much as can be said is for ever.
+        // The cast saturates, so a huge cost throttles indefinitely.
         let time = (cost / self.per_second * 1e9) as u64;
         let account = self.budgets.account(self.owner, now);
         let order = Ordering::Relaxed;
@@ -157,14 +160,14 @@ mod tests {
         let of = |name: &str, amount| {
             budgets.of(&named(name), QuotaKey::ProducerByteRate, Amount::new(amount))
         };
-        // Ten seconds' worth are saved up.
+        // The burst allowance is ten seconds' worth.
         assert_eq!(of("alice", 100.0).owe(at(0), 1_000.0), Duration::ZERO);
         assert_eq!(of("alice", 100.0).owe(at(0), 100.0), Duration::from_secs(1));
         assert_eq!(of("alice", 100.0).ask(at(0), 1.0), Err(Duration::from_secs(1)));
         assert_eq!(of("alice", 100.0).ask(at(1), 1.0), Ok(()));
         assert_eq!(of("bob", 100.0).owe(at(0), 100.0), Duration::ZERO);
         assert_eq!(of("alice", 200.0).owe(at(0), 100.0), Duration::ZERO);
-        // No more than that is ever saved up.
+        // The allowance never exceeds that.
         assert_eq!(of("alice", 100.0).owe(at(1_000), 1_100.0), Duration::from_secs(1));
     }
 

@@ -1,4 +1,5 @@
-//! The listeners of a broker: their names in the metadata, the protocol that each speaks, and what it asks of clients.
+//! A broker's listeners at run time: their names in the metadata, wire protocols and security
+//! settings.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -11,53 +12,55 @@ pub(crate) use crate::config::Dialect;
 use crate::config::{ListenerConfig, Mechanism};
 use crate::shard::Shard;
 
-/// The listener that is always there, and whose address Kafka clients are told who come by it.
+/// The name of the default Kafka listener.
 pub(crate) const KAFKA_LISTENER: &str = "PLAINTEXT";
 
-/// The listener whose address native clients are told.
+/// The name of the default native listener.
 pub(crate) const NATIVE_LISTENER: &str = "NATIVE";
 
-/// Where clients come in.
+/// The security settings of one open listener.
 pub(crate) struct Listener {
-    /// Its name in the metadata: clients are told where brokers have a listener of the same name.
+    /// The listener's name in the metadata. Its clients are given the other brokers' listeners with
+    /// the same name.
     pub(crate) name: String,
     pub(crate) dialect: Dialect,
-    /// What it proves itself with, if it speaks TLS. New connections get the one that stands here.
+    /// The TLS certificate and key for new connections, if the listener uses TLS.
     pub(crate) identity: RefCell<Option<Identity>>,
-    /// Which user a client's certificate stands for.
+    /// Rules that map a client certificate to a principal.
     pub(crate) mapping: Rules,
-    /// How clients log in; none if they need not.
+    /// Enabled SASL mechanisms; empty if the listener does not use SASL.
     pub(crate) mechanisms: Vec<Mechanism>,
-    /// By what their tokens are checked, where they log in by tokens.
+    /// Token validation state, if OAUTHBEARER is enabled.
     pub(crate) tokens: Option<Tokens>,
-    /// What of it is older than it should be, because its newest version cannot be used; by [`Renewed`]. Shard 0 notes it.
+    /// Whether the last reload failed, indexed by [`Reloadable`]. Set on shard 0.
     stale: [Cell<bool>; 2],
 }
 
-/// What a listener gets anew while it is open.
+/// A part of a listener's configuration that is reloaded at run time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Renewed {
-    /// Its certificate, with its key and the authorities of clients.
+    /// The certificate, its private key and the client CAs.
     Certificate,
-    /// The keys by which tokens are checked.
+    /// The token signing keys (JWKS).
     Keys,
 }
 
 impl Shard {
-    /// Notes whether the newest version of something cannot be used.
+    /// Records whether the last reload of a listener's certificate or keys failed.
     pub(crate) fn note_stale(&self, listener: &str, what: Renewed, is_stale: bool) {
         if let Some(door) = self.network.doors.borrow().iter().find(|it| it.name == listener) {
             door.stale[what as usize].set(is_stale);
         }
     }
 
-    /// How many certificates and sets of keys are older than they should be.
+    /// The number of certificates and key sets whose last reload failed.
     pub(crate) fn stale_count(&self) -> usize {
         let doors = self.network.doors.borrow();
         doors.iter().flat_map(|door| &door.stale).filter(|is_stale| is_stale.get()).count()
     }
 
-    /// A token has named a key that this listener does not know. For shard 0, which looks for new ones.
+    /// Records that a token referred to an unknown key, which triggers a JWKS refresh. Called on
+    /// shard 0.
     pub(crate) fn miss_token_key(&self, listener: &str) {
         let doors = self.network.doors.borrow();
         if let Some(tokens) =
@@ -68,16 +71,16 @@ impl Shard {
     }
 }
 
-/// What tokens must be like.
+/// The expected claims and signing keys for validating OAUTHBEARER tokens.
 pub(crate) struct Tokens {
     pub(crate) expected: Expected,
     pub(crate) keys: RefCell<Arc<KeySet>>,
-    /// One has named a key that is not there.
+    /// Whether a token has referred to an unknown key.
     pub(crate) lacks_key: Cell<bool>,
 }
 
 impl Listener {
-    /// One that lets in everybody, without TLS.
+    /// Creates a listener without TLS or authentication.
     pub(crate) fn open(name: &str, dialect: Dialect) -> Self {
         Self {
             name: name.to_owned(),
@@ -90,7 +93,7 @@ impl Listener {
         }
     }
 
-    /// One of those that the configuration names.
+    /// Creates a listener from its configuration.
     pub(crate) fn new(config: &ListenerConfig, identity: Option<Identity>) -> Self {
         Self {
             name: config.name.clone(),
@@ -107,7 +110,7 @@ impl Listener {
         }
     }
 
-    /// Whether whoever connects is a stranger at first.
+    /// Returns true if new connections must complete TLS or SASL first.
     pub(crate) fn has_strangers(&self) -> bool {
         !self.mechanisms.is_empty() || self.identity.borrow().is_some()
     }

@@ -1,5 +1,5 @@
-//! What is remembered of logins: who has failed of late, and how long that makes the next failure last. Shard 0 remembers it
-//! for all.
+//! Tracks recent authentication failures and the resulting response delays. Shard 0 tracks them for
+//! the whole broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,32 +9,33 @@ use std::time::Duration;
 use runtime::Nanos;
 use runtime::sync::Semaphore;
 
-/// How long a first failure takes, as in Kafka, and the most that any takes.
+/// The delay of a first failure, as in Kafka, and the maximum delay.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 const DELAY_MAX: Duration = Duration::from_secs(5);
-/// A failure is forgotten after this time.
+/// Failures expire after this time.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
-/// Failures that are remembered. Beyond that the oldest is forgotten.
+/// Maximum number of tracked address and user pairs; the oldest is evicted.
 const REMEMBERED_MAX: usize = 4096;
-/// Names that begin with the same so many bytes count as one.
+/// User names are truncated to this length for tracking.
 const NAME_BYTES_MAX: usize = 128;
-/// Passwords that are hashed at a time; each holds another thread for milliseconds.
+/// Maximum number of concurrent password hashes; each occupies a blocking thread for milliseconds.
 const PASSWORDS_AT_ONCE: u64 = 2;
 
-/// The logins of one shard.
+/// One shard's authentication failure table and password hashing limit.
 pub(crate) struct Logins {
     failures: RefCell<BTreeMap<(IpAddr, String), (Nanos, u32)>>,
-    /// Who may hash a password.
+    /// Limits concurrent password hashing.
     pub(crate) passwords: Semaphore,
 }
 
 impl Logins {
-    /// Nobody has failed.
+    /// Creates an empty table.
     pub(crate) fn new() -> Self {
         Self { failures: RefCell::default(), passwords: Semaphore::new(PASSWORDS_AT_ONCE) }
     }
 
-    /// Notes that a login as `user` from `ip` has failed; gives the time after which that is told.
+    /// Records a failed authentication of `user` from `ip` and returns how long to delay the
+    /// response.
     pub(crate) fn failed(&self, ip: IpAddr, user: &str, now: Nanos) -> Duration {
         let (mut failures, key) = (self.failures.borrow_mut(), key(ip, user));
         if failures.len() >= REMEMBERED_MAX && !failures.contains_key(&key) {
@@ -52,13 +53,14 @@ impl Logins {
         delay
     }
 
-    /// How long another failure would take, if there were some of late.
+    /// Returns the delay that another failure would get, or `None` if there were no recent
+    /// failures.
     pub(crate) fn owed(&self, ip: IpAddr, user: &str, now: Nanos) -> Option<Duration> {
         let (last, count) = *self.failures.borrow().get(&key(ip, user))?;
         (now.since(last) < FORGOTTEN_AFTER).then(|| delay_after(count))
     }
 
-    /// The user has logged in from there.
+    /// Clears the failures of `user` from `ip` after a successful authentication.
     pub(crate) fn forgive(&self, ip: IpAddr, user: &str) {
         self.failures.borrow_mut().remove(&key(ip, user));
     }
@@ -99,7 +101,7 @@ mod tests {
         let delays: Vec<_> =
             (0..8).map(|_| logins.failed(here, "alice", now).as_millis()).collect();
         assert_eq!(delays, [100, 200, 400, 800, 1600, 3200, 5000, 5000]);
-        assert_eq!(logins.failed(there, "alice", now), DELAY_MIN, "somebody else's fault");
+        assert_eq!(logins.failed(there, "alice", now), DELAY_MIN, "failures from another address do not count");
         assert_eq!(logins.failed(here, "bob", now), DELAY_MIN);
         now = now + FORGOTTEN_AFTER;
         assert_eq!(logins.failed(here, "alice", now), DELAY_MIN);

@@ -1,39 +1,40 @@
-//! How one broker knows another: both have the cluster's key from the metadata, and the one that connects proves it.
+//! Inter-broker authentication: both brokers have the cluster key from the metadata, and the
+//! connecting broker proves that it has it.
 //!
 //! ```text
-//! who connects ── PROVE 0 ─────────────────────────▶ who is asked
-//!              ◀──────────── challenge, 32 bytes ───
-//!              ── PROVE 1, HMAC-SHA-256(key, who is asked, challenge) ─▶
+//! client broker ── PROVE 0 ─────────────────────────────────▶ server broker
+//!               ◀───────────────────── challenge, 32 bytes ──
+//!               ── PROVE 1, HMAC-SHA-256(key, server id, challenge) ─▶
 //! ```
-//! Brokers prove it whenever the cluster has a key; it is asked for only where `authorization` is set. The key never
-//! travels between brokers.
+//! Brokers authenticate whenever the cluster has a key, but it is required only if `authorization`
+//! is set. The key itself is never sent between brokers.
 
 use metadata::record::MemberKey;
 use protocol::BrokerId;
 use ring::hmac;
 
-/// In the place of a Kafka API's number: this call is about the caller itself.
+/// The pseudo API key of the broker authentication call.
 pub(crate) const PROVE: i16 = -1;
-/// The version that asks for a challenge.
+/// The call version that requests a challenge.
 pub(crate) const CHALLENGE: i16 = 0;
-/// The version that answers it.
+/// The call version that carries the proof.
 pub(crate) const PROOF: i16 = 1;
 
-/// What the broker that is asked wants to have proven.
+/// The random challenge issued by the verifying broker.
 pub(crate) type Challenge = [u8; 32];
 
-/// What is signed: that a broker speaks, and to whom.
+/// The signed message: a domain separator, the verifying broker's id and the challenge.
 fn statement(asked: BrokerId, challenge: &Challenge) -> Vec<u8> {
     [&b"corelog broker"[..], &asked.get().to_be_bytes(), challenge].concat()
 }
 
-/// The proof for the broker `asked`, which cannot use it with another one.
+/// Computes the proof for the broker `verifier`, which cannot replay it to another broker.
 pub(crate) fn prove(key: MemberKey, asked: BrokerId, challenge: &Challenge) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &key.0);
     hmac::sign(&key, &statement(asked, challenge)).as_ref().to_vec()
 }
 
-/// Whether somebody knows the key. Takes as long for a proof that is almost right.
+/// Verifies a proof in constant time.
 pub(crate) fn is_proven(
     key: MemberKey,
     asked: BrokerId,

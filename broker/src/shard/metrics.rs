@@ -1,7 +1,7 @@
-//! What a shard counts and times, and how it is told to Prometheus.
+//! A shard's counters and latency histograms, and their Prometheus exposition.
 //!
-//! A shard counts for itself, without atomics. A scrape asks every shard for a [`Snapshot`], adds
-//! them up and writes the text exposition format (version 0.0.4).
+//! Each shard counts on its own, without atomics. A scrape collects a [`Snapshot`] from every shard
+//! and writes the text exposition format (version 0.0.4).
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
@@ -12,20 +12,21 @@ use runtime::ShardId;
 
 use crate::shard::limits::{self, ShardLimits};
 
-/// Where a request's time goes. Each is a histogram of its own.
+/// A stage of request processing. Each has its own latency histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Produce: from the frame being complete to its batches having their offsets.
+    /// Produce: from receiving the complete frame until its batches have offsets.
     ProduceOrdered,
-    /// Produce: from having offsets to being on disk.
+    /// Produce: from assigning offsets until the batches are durable.
     ProduceDurable,
-    /// Produce: from the frame being complete to its answer being handed to the kernel.
+    /// Produce: from receiving the complete frame until the response is passed to the kernel.
     ProduceTotal,
-    /// Fetch: reading records, from memory or disk, without the time spent waiting for new ones.
+    /// Fetch: reading records from memory or disk, excluding the wait for new records.
     FetchRead,
-    /// Fetch: from the frame being complete to its answer being handed to the kernel, waits included.
+    /// Fetch: from receiving the complete frame until the response is passed to the kernel,
+    /// including waits.
     FetchTotal,
-    /// Every other request, from the frame being complete to its answer.
+    /// Any other request: from receiving the complete frame until the response is sent.
     OtherTotal,
 }
 
@@ -51,7 +52,7 @@ impl Stage {
     }
 }
 
-/// Declares what is counted: a row each, with Prometheus' name for it and its help text.
+/// Declares the counters, one per row, with their Prometheus name and help text.
 macro_rules! counters {
     ($($count:ident $name:literal $help:literal;)+) => {
         /// One counter of a shard.
@@ -68,32 +69,32 @@ macro_rules! counters {
 counters! {
     Accepted "corelog_connections_accepted_total"
         "Connections accepted.";
-    Refused "corelog_connections_refused_total"
+    Refused "corelog_connections_rejected_total"
         "Connections closed at once because a limit was reached.";
     Unauthorized "corelog_unauthorized_total"
         "Operations denied by authorization.";
     AuditDropped "corelog_audit_dropped_total"
-        "Refusals, failed logins and failed changes that were too many to be written to the audit log.";
+        "Denials, failed authentications and failed changes dropped from the audit log by rate limiting.";
     AuditLost "corelog_audit_lost_total"
-        "Events that are missing in the audit topic because it could not be written for too long.";
-    HeldBack "corelog_held_back_total"
-        "Times a connection was not read for a while because its client was over a quota.";
+        "Audit events dropped because the audit topic could not be written for too long.";
+    HeldBack "corelog_connections_throttled_total"
+        "Times a connection was muted because its client exceeded a quota.";
     IdleClosed "corelog_connections_idle_closed_total"
         "Connections closed for being idle.";
     BadFrame "corelog_frames_bad_total"
         "Connections closed because of an invalid frame.";
     SlowFrame "corelog_frames_slow_total"
         "Connections closed because a frame did not arrive in time.";
-    NotAdmitted "corelog_connections_not_admitted_total"
+    NotAdmitted "corelog_authentication_failures_total"
         "Connections closed because authentication failed.";
-    LoggedIn "corelog_logins_total"
-        "Logins by SASL that have succeeded.";
-    LoggedOut "corelog_logins_withdrawn_total"
+    LoggedIn "corelog_authentications_total"
+        "Successful SASL authentications.";
+    LoggedOut "corelog_sasl_sessions_revoked_total"
         "Connections closed because the user's credential was changed or removed.";
-    SlowLogin "corelog_logins_slow_total"
+    SlowLogin "corelog_authentication_timeouts_total"
         "Connections closed because authentication timed out.";
     Requests "corelog_requests_total"
-        "Requests answered, of every kind.";
+        "Requests handled, of all types.";
     UnsupportedRequests "corelog_requests_unsupported_total"
         "Requests with an unsupported API or version, each of which closed its connection.";
     ProduceRequests "corelog_produce_requests_total"
@@ -104,8 +105,8 @@ counters! {
         "Records appended.";
     ProduceBytes "corelog_produce_bytes_total"
         "Bytes of record batches appended.";
-    ProduceRefused "corelog_produce_refused_total"
-        "Partitions of produce requests answered with an error.";
+    ProduceRefused "corelog_produce_errors_total"
+        "Partitions in produce requests that failed with an error.";
     ProduceConversions "corelog_produce_conversions_total"
         "Message sets of formats 0 and 1 that were converted to record batches.";
     AcksZeroFailed "corelog_produce_acks_zero_failed_total"
@@ -115,7 +116,7 @@ counters! {
     FetchBytes "corelog_fetch_bytes_total"
         "Bytes of records sent to consumers.";
     FollowerBytes "corelog_fetch_follower_bytes_total"
-        "Those of them that consumers read here because the leader is farther away.";
+        "Bytes of records sent to consumers by this broker as a follower (KIP-392).";
     FetchWaits "corelog_fetch_waits_total"
         "Fetch requests that waited for records.";
     OffsetCommits "corelog_offset_commits_total"
@@ -131,7 +132,7 @@ counters! {
     TransactionsTimedOut "corelog_transactions_timed_out_total"
         "Transactions aborted because they took too long.";
     ShareRecords "corelog_share_records_total"
-        "Records handed out to members of share groups, again each time.";
+        "Records delivered to share consumers, including redeliveries.";
     ShareAccepted "corelog_share_accepted_total"
         "Records that members of share groups accepted.";
     ShareReleased "corelog_share_released_total"
@@ -139,13 +140,13 @@ counters! {
     ShareRejected "corelog_share_rejected_total"
         "Records that members of share groups rejected.";
     ShareTimedOut "corelog_share_timed_out_total"
-        "Records that were given back because a member took too long.";
+        "Records released because their acquisition lock expired.";
     ShareDeadLetters "corelog_share_dead_letters_total"
-        "Records that share groups gave up and that were written to their dead-letter queues.";
+        "Archived share group records written to a dead-letter queue.";
     ShareDeadLettersFailed "corelog_share_dead_letters_failed_total"
-        "Records that share groups gave up and that their dead-letter queues did not take, or only without the value.";
+        "Archived share group records that could not be written to a dead-letter queue, or only without their value.";
     ShareStateWrites "corelog_share_state_writes_total"
-        "States of share groups written.";
+        "Share-partition state writes.";
     BytesReceived "corelog_bytes_received_total"
         "Bytes received from clients.";
     BytesSent "corelog_bytes_sent_total"
@@ -154,7 +155,7 @@ counters! {
 
 const COUNT: usize = COUNTERS.len();
 
-/// What one shard counts.
+/// One shard's counters and latency histograms.
 pub(crate) struct ShardMetrics {
     shard: ShardId,
     pub(super) limits: ShardLimits,
@@ -163,7 +164,7 @@ pub(crate) struct ShardMetrics {
 }
 
 impl ShardMetrics {
-    /// All zero.
+    /// Creates zeroed metrics.
     pub(crate) fn new(shard: ShardId) -> Self {
         let stages = Stage::ALL.iter().map(|_stage| empty()).collect();
         Self {
@@ -188,7 +189,7 @@ impl ShardMetrics {
         }
     }
 
-    /// A copy that can travel to the shard that answers the scrape.
+    /// Copies the metrics for the shard that serves the scrape.
     pub(crate) fn snapshot(&self, gauges: Gauges) -> Snapshot {
         Snapshot {
             shard: self.shard,
@@ -205,11 +206,11 @@ fn empty() -> Histogram<u64> {
     Histogram::new_with_bounds(1_000, 60_000_000_000, 2).expect("the bounds are ordered")
 }
 
-/// What a shard has at the moment, rather than has done.
+/// A shard's sampled values, each with its name and help text.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gauges(pub(crate) Vec<(&'static str, &'static str, f64)>);
 
-/// One shard's numbers at one moment.
+/// One shard's metrics at one point in time.
 pub(crate) struct Snapshot {
     shard: ShardId,
     limits: ShardLimits,
@@ -218,7 +219,7 @@ pub(crate) struct Snapshot {
     gauges: Gauges,
 }
 
-/// Writes the snapshots of all shards as one page.
+/// Formats the snapshots of all shards in the Prometheus text format.
 pub(crate) fn exposition(shards: &[Snapshot]) -> String {
     let mut page = String::with_capacity(16 * 1024);
     counters(&mut page, shards);
@@ -252,8 +253,8 @@ fn gauges(page: &mut String, shards: &[Snapshot]) {
     }
 }
 
-/// The buckets of a stage: nanoseconds, and as Prometheus' label in seconds. From a write into a fast device's cache to a
-/// client that waits for its time-out.
+/// Histogram bucket bounds, in nanoseconds and as the Prometheus label in seconds. They range from
+/// a write to a fast device's cache up to a client timeout.
 const BUCKETS: [(u64, &str); 18] = [
     (50_000, "0.00005"),
     (100_000, "0.0001"),
@@ -275,8 +276,8 @@ const BUCKETS: [(u64, &str); 18] = [
     (30_000_000_000, "30"),
 ];
 
-/// A histogram, not percentiles: those cannot be added over brokers, and since the start of the process they would hardly
-/// move any more after a week.
+/// Writes the stage latencies as histograms. Percentiles could not be aggregated across brokers,
+/// and over the process's lifetime they would barely move after a week.
 fn stages(page: &mut String, shards: &[Snapshot]) {
     const NAME: &str = "corelog_request_stage_seconds";
     line(page, format_args!("# HELP {NAME} Time per request and stage, over all shards."));
@@ -305,7 +306,7 @@ fn stages(page: &mut String, shards: &[Snapshot]) {
 }
 
 fn line(page: &mut String, text: std::fmt::Arguments<'_>) {
-    page.write_fmt(text).expect("a string takes every text");
+    page.write_fmt(text).expect("writing to a String cannot fail");
     page.push('\n');
 }
 

@@ -1,4 +1,4 @@
-//! Connections of a shard to other brokers of its cluster, and what it asks them in Kafka's own words.
+//! A shard's connections to the other brokers, for tunneled Kafka requests and internal produces.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,11 +20,13 @@ use crate::shard::listener::NATIVE_LISTENER;
 use crate::shard::{Shard, membership};
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// The other broker waits for its replicas, and no longer than this.
+/// Timeout for a call, which includes the other broker's wait for replication.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
-/// A call that is read so soon after the one before on its connection is still waited for: it was sent after that one was answered.
+/// A call received within this time of the previous one on its connection cannot have timed out
+/// yet, because it was sent after that one's response.
 pub(crate) const STILL_AWAITED: Duration = ANSWER_MAX.saturating_sub(Duration::from_secs(5));
-/// Calls of one kind to one broker that are under way at a time, shared out among the shards: their connections count for its limits.
+/// Maximum concurrent calls of one kind to one broker, divided among the shards, because each
+/// connection counts towards that broker's limits.
 const CALLS_MAX: u64 = 64;
 
 /// The version in which each API is sent to other brokers.
@@ -47,17 +49,18 @@ fn inter_broker_version(api: Api) -> Option<Version> {
     api.version(*number)
 }
 
-/// Connects to a broker of the cluster.
+/// Connects and authenticates to another broker of the cluster.
 ///
 /// # Errors
-/// In words for people: it is not known, or not there.
+/// Returns a human-readable message if the broker is unregistered, unreachable or rejects the
+/// authentication.
 pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, String> {
     let key = shard.view.image().member_key();
     let address = {
         let image = shard.view.image();
-        let broker = image.broker(broker).ok_or("the cluster does not know it")?;
+        let broker = image.broker(broker).ok_or("the broker is not registered")?;
         let endpoint = broker.endpoints.iter().find(|it| it.listener == NATIVE_LISTENER);
-        let endpoint = endpoint.ok_or("it does not say where it can be reached")?;
+        let endpoint = endpoint.ok_or("the broker has no native endpoint")?;
         format!("{}:{}", endpoint.host, endpoint.port)
     };
     let config = PeerConfig {
@@ -74,7 +77,7 @@ pub(crate) async fn connect(shard: &Shard, broker: BrokerId) -> Result<Peer, Str
     Ok(peer)
 }
 
-/// Has the other broker know that this is one, too.
+/// Authenticates this broker to the peer with the cluster key.
 async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Result<(), String> {
     let ask = async |version, payload: Vec<u8>| {
         let call = Call { api: membership::PROVE, version };
@@ -83,7 +86,7 @@ async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Resu
             call.encode(bytes, correlation, encoder)
         });
         let answer = match answer.await {
-            // It is of an older release, in which nobody has to prove anything.
+            // The peer runs an older release without inter-broker authentication.
             Err(ClientError::Refused { code: ErrorCode::UnsupportedVersion, .. }) => {
                 return Ok(None);
             }
@@ -94,33 +97,35 @@ async fn prove_membership(peer: &Peer, key: MemberKey, broker: BrokerId) -> Resu
     };
     let Some(challenge) = ask(membership::CHALLENGE, Vec::new()).await? else { return Ok(()) };
     let challenge = challenge.as_slice().try_into();
-    let challenge = challenge.map_err(|_length| "it has sent no challenge".to_owned())?;
+    let challenge = challenge.map_err(|_length| "the broker sent an invalid challenge".to_owned())?;
     ask(membership::PROOF, membership::prove(key, broker, challenge)).await?;
     Ok(())
 }
 
-/// The connections to each broker that was asked something.
+/// Connection pools to the other brokers, created on first use.
 #[derive(Default)]
 pub(crate) struct Peers(RefCell<Map<(BrokerId, Lane), Rc<Pool>>>);
 
-/// Markers are repeated for as long as a partition cannot commit, and must not take the connections of other calls.
+/// Selects a connection pool. Markers are retried as long as a partition cannot commit, so they
+/// must not use up the connections for other calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Lane {
     Markers,
     Others,
 }
 
-/// A connection is served in order, so it carries one call at a time: a partition that cannot commit holds up no other.
+/// A pool of connections to one broker. Requests on a connection are served in order, so each
+/// carries one call at a time: a partition that cannot commit then blocks no other.
 struct Pool {
     idle: RefCell<Vec<Peer>>,
     calls: Semaphore,
 }
 
 impl Peers {
-    /// Asks another broker, and gives what `read` makes of the response.
+    /// Sends a Kafka request to another broker and returns the result of `read` on the response.
     ///
     /// # Errors
-    /// It cannot be reached now, or does not know the request.
+    /// Fails if the broker is unreachable, rejects the call, or sends a malformed response.
     pub(crate) async fn ask<'q, Q: Request + Wire<'q>, T>(
         &self,
         shard: &Shard,
@@ -145,10 +150,10 @@ impl Peers {
         response.map(read).map_err(|_error| ErrorCode::UnknownServerError)
     }
 
-    /// Has another broker append a batch to a partition that it leads, on every replica that counts.
+    /// Produces a batch with `acks=all` to a partition that another broker leads.
     ///
     /// # Errors
-    /// It cannot be reached now, or does not take it.
+    /// Fails if the broker is unreachable or rejects the batch.
     pub(crate) async fn produce(
         &self,
         shard: &Shard,
@@ -190,14 +195,14 @@ impl Peers {
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
     ) -> Result<Bytes, ErrorCode> {
         let failed = |error: String| {
-            tracing::debug!(%broker, error, "a broker did not answer");
+            tracing::debug!(%broker, error, "request to another broker failed");
             ErrorCode::NetworkException
         };
         let calls = (CALLS_MAX / shard.count() as u64).max(2);
         let new = || Rc::new(Pool { idle: RefCell::default(), calls: Semaphore::new(calls) });
         let pool = Rc::clone(self.0.borrow_mut().entry((broker, lane)).or_insert_with(new));
         let turn = shard.world.timeout(ANSWER_MAX, pool.calls.acquire(1)).await;
-        let _turn = turn.map_err(|_elapsed| failed("too many calls wait for it".to_owned()))?;
+        let _turn = turn.map_err(|_elapsed| failed("timed out waiting for a free connection".to_owned()))?;
         let idle = std::iter::from_fn(|| pool.idle.borrow_mut().pop()).find(Peer::is_alive);
         let peer = match idle {
             Some(peer) => peer,
@@ -206,7 +211,8 @@ impl Peers {
         let answer = peer.call(ANSWER_MAX, vec![payload], encode).await;
         match &answer {
             Ok(_) | Err(ClientError::Refused { .. }) => pool.idle.borrow_mut().push(peer),
-            // The others lead to the same place, and each would take as long to find that out.
+            // The other idle connections go to the same broker, and each would take as long to
+            // fail.
             Err(_) => pool.idle.borrow_mut().clear(),
         }
         answer.map_err(|error| failed(error.to_string()))

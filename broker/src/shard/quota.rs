@@ -1,7 +1,7 @@
-//! Quotas: how much of something may happen in a second, as token buckets (KIP-599).
+//! Per-second quotas implemented as token buckets (KIP-599).
 //!
-//! What begins while anything is left is let through, and its whole cost is owed: a request that is larger than the
-//! bucket can be fulfilled, but what comes behind it waits longer.
+//! A request is admitted if any tokens remain, and is charged its full cost. A request larger than
+//! the bucket can therefore succeed, but later requests wait longer.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -11,33 +11,33 @@ use metadata::{Image, topic_name};
 use protocol::{ErrorCode, TopicId};
 use runtime::Nanos;
 
-/// What is saved up for a burst unless something else is said, as in Kafka (`quota.window.num` windows of a second, less
-/// the current one).
+/// The default burst allowance, as in Kafka: `quota.window.num` one-second windows minus the
+/// current one.
 pub(crate) const BURST: Duration = Duration::from_secs(10);
 
 /// A token bucket.
 #[derive(Debug)]
 pub(crate) struct Quota {
-    /// Tokens that come in a second; none is no limit.
+    /// The refill rate; `None` means unlimited.
     per_second: Option<f64>,
-    /// Tokens that are saved up at the most.
+    /// The bucket's capacity in tokens.
     most: f64,
     left: Cell<f64>,
     filled_at: Cell<Nanos>,
 }
 
 impl Quota {
-    /// A full bucket that holds what comes in the time of `burst`. A rate of zero is no limit.
+    /// Creates a full bucket that holds `burst` worth of tokens. A rate of zero means unlimited.
     pub(crate) fn new(per_second: f64, burst: Duration) -> Self {
         let most = per_second * burst.as_secs_f64();
         let per_second = (per_second > 0.0).then_some(per_second);
         Self { per_second, most, left: Cell::new(most), filled_at: Cell::new(Nanos::ZERO) }
     }
 
-    /// Takes what a request costs, if anything is left.
+    /// Takes `cost` tokens if any remain.
     ///
     /// # Errors
-    /// Nothing is left; how long until something is.
+    /// Returns the time until a token is available if the bucket is empty.
     pub(crate) fn take(&self, now: Nanos, cost: usize) -> Result<(), Duration> {
         let Some(per_second) = self.per_second else { return Ok(()) };
         self.fill(now, per_second);
@@ -49,7 +49,8 @@ impl Quota {
         Ok(())
     }
 
-    /// Takes what something costs that cannot be refused any more; how long until that is paid for.
+    /// Takes `cost` tokens for work that has already been done, and returns the time until the debt
+    /// is repaid.
     pub(crate) fn owe(&self, now: Nanos, cost: usize) -> Duration {
         let Some(per_second) = self.per_second else { return Duration::ZERO };
         self.fill(now, per_second);
@@ -70,11 +71,11 @@ impl Quota {
     }
 }
 
-/// Whether a command that creates or deletes partitions may go on. What it costs is known when it is decided: a request that
-/// is refused costs nothing, however much it asks for.
+/// Checks the mutation quota for a command that creates or deletes partitions. The cost is charged
+/// after the controller's decision, so a rejected request costs nothing.
 ///
 /// # Errors
-/// It has to come again later, and this is what is answered.
+/// Returns the reply for the client if the quota is exceeded.
 pub(crate) fn check_changes(quota: &Quota, now: Nanos, command: &Command) -> Result<(), Reply> {
     match quota.take(now, 0) {
         Ok(()) => Ok(()),
@@ -82,7 +83,7 @@ pub(crate) fn check_changes(quota: &Quota, now: Nanos, command: &Command) -> Res
     }
 }
 
-/// What is answered while nothing is left.
+/// The error for a request that exceeds a quota.
 pub(crate) fn refusal(wait: Duration) -> Refusal {
     Refusal {
         code: ErrorCode::ThrottlingQuotaExceeded,
@@ -90,8 +91,8 @@ pub(crate) fn refusal(wait: Duration) -> Refusal {
     }
 }
 
-/// How many partitions a command has created and deleted. `before` is the image that it met. To create the broker's own
-/// topics costs nothing.
+/// Counts the partitions that a command created or deleted. `before` is the image before the
+/// command. Creating internal topics is free.
 pub(crate) fn changed_partitions(command: &Command, reply: &Reply, before: &Image) -> usize {
     let existing = |id: &TopicId| before.topic(*id).map_or(0, |topic| topic.partitions.len());
     match (command, reply) {
@@ -116,7 +117,8 @@ pub(crate) fn changed_partitions(command: &Command, reply: &Reply, before: &Imag
     }
 }
 
-/// Every item of a command is refused, for now. `None` if it creates and deletes nothing that clients ask for.
+/// Builds a reply that rejects every item of `command` as throttled. Returns `None` if the quota
+/// does not apply to the command.
 fn refused(command: &Command, wait: Duration) -> Option<Reply> {
     fn all<T>(count: usize, wait: Duration) -> Vec<Result<T, Refusal>> {
         std::iter::repeat_with(|| Err(refusal(wait))).take(count).collect()
@@ -169,7 +171,8 @@ mod tests {
     #[test]
     fn a_burst_goes_through_and_then_the_rate_counts() {
         let quota = Quota::new(10.0, BURST);
-        // Ten seconds' worth are saved up, and the last request may be larger than what is left.
+        // The burst allowance is ten seconds' worth, and the last request may exceed the remaining
+        // tokens.
         for _ in 0..9 {
             assert_eq!(quota.take(at(0.0), 10), Ok(()));
         }
@@ -177,7 +180,7 @@ mod tests {
         assert_eq!(quota.take(at(0.0), 1), Err(Duration::from_secs_f64(2.1)));
         assert!(quota.take(at(1.9), 1).is_err());
         assert_eq!(quota.take(at(2.1), 1), Ok(()));
-        // No more than the burst is ever saved up.
+        // The bucket never holds more than the burst allowance.
         for _ in 0..10 {
             assert_eq!(quota.take(at(1000.0), 10), Ok(()));
         }
@@ -236,7 +239,7 @@ mod tests {
         };
         let mut image = Image::new();
         let created = Record::TopicCreated { topic: orders, name: "orders".to_owned() };
-        image.apply_all(&[created, partition(0), partition(1)]).expect("sound records");
+        image.apply_all(&[created, partition(0), partition(1)]).expect("valid records");
 
         let named = |name: &str| NewTopic { name: name.to_owned(), ..Default::default() };
         let wanted = vec![named("a"), named("b"), named("__consumer_offsets")];

@@ -1,4 +1,4 @@
-//! Topic settings on their way to the log: from what was configured to what storage does.
+//! Resolves broker and topic settings, and converts them to the storage layer's configuration.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,17 +20,19 @@ const MAX_CONNECTIONS: &str = "max.connections";
 const MAX_CONNECTIONS_PER_IP: &str = "max.connections.per.ip";
 const MAX_CONNECTIONS_PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 const MAX_CONNECTION_RATE: &str = "max.connection.creation.rate";
-/// What a dead-letter queue takes beyond its `max.message.bytes`, so that the largest record fits with the headers that it gets.
+/// Extra bytes that a dead-letter queue accepts beyond its `max.message.bytes`, so that the largest
+/// record fits with the added headers.
 const DEAD_LETTER_HEADER_BYTES: usize = 1024;
 
-/// With less memory for keys a log of large batches could not be compacted at all.
+/// Minimum memory for compaction's key map; with less, a log of large batches could not be
+/// compacted.
 const COMPACTION_BYTES_MIN: u64 = 1 << 20;
 
-/// Broker-wide settings at the start: refuses what cannot be used, says what has no effect, and lets those count that
-/// are Kafka's names for one of the [`crate::config::Limits`].
+/// Validates the broker-wide settings at startup, warns about those without effect, and applies
+/// those that are Kafka's names for one of the [`crate::config::Limits`].
 ///
 /// # Errors
-/// One line that names each setting that is wrong and says what is wrong with it.
+/// Returns one line that names each unknown or invalid setting and the reason.
 pub(crate) fn check(config: &mut BrokerConfig) -> Result<(), String> {
     let role = if config.membership.has_companion { Role::Both } else { Role::Broker };
     let checked = at_start(&config.kafka_settings, role)?;
@@ -40,7 +42,7 @@ pub(crate) fn check(config: &mut BrokerConfig) -> Result<(), String> {
     config.kafka_settings = checked.settings;
     let number = |name: &str| {
         let text = config.kafka_settings.get(name)?;
-        // A negative number is no limit.
+        // A negative number means unlimited.
         text.parse::<i64>().ok().map(|number| u64::try_from(number).unwrap_or(u64::MAX))
     };
     let bytes = |name| number(name).map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX));
@@ -52,7 +54,7 @@ pub(crate) fn check(config: &mut BrokerConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds what the broker is and does to the settings it reports: its id, addresses, directory and limits.
+/// Adds the broker's id, addresses, directory and limits to the settings that it reports.
 pub(crate) fn complete(config: &mut BrokerConfig, serving: &Serving) {
     let (host, port) = config
         .advertise
@@ -83,19 +85,19 @@ pub(crate) fn complete(config: &mut BrokerConfig, serving: &Serving) {
     ];
     let rack = config.rack.clone().map(|rack| ("broker.rack", rack));
     for (name, value) in facts.into_iter().chain(rack) {
-        // A value that is the default is reported as the default.
+        // Leave default values unset, so that their source is reported as the default.
         if broker_key(name).and_then(|key| key.default) != Some(value.as_str()) {
             config.kafka_settings.entry(name.to_owned()).or_insert(value);
         }
     }
 }
 
-/// The broker's settings as they count now.
+/// Returns the broker's current configuration layers.
 pub(crate) fn layers<'a>(shard: &'a Shard, image: &'a Image) -> Layers<'a> {
     Layers::new(image, shard.node.broker_id, &shard.config.kafka_settings)
 }
 
-/// How many connections the broker may have now, and how many of them from one address.
+/// Returns the current connection limits: the broker's total, and the limit for the address `from`.
 pub(crate) fn connections_max(shard: &Shard, from: IpAddr) -> (usize, usize) {
     let image = shard.view.image();
     let layers = layers(shard, &image);
@@ -109,22 +111,22 @@ pub(crate) fn connections_max(shard: &Shard, from: IpAddr) -> (usize, usize) {
     (number(MAX_CONNECTIONS), from_address)
 }
 
-/// How many connections a shard may accept in a second now.
+/// Returns how many connections one shard may currently accept per second.
 pub(crate) fn accepted_per_second(shard: &Shard) -> usize {
     let image = shard.view.image();
     let all = layers(shard, &image).number(MAX_CONNECTION_RATE).unwrap_or(usize::MAX);
     all.div_ceil(shard.count())
 }
 
-/// A topic's settings as they count now.
+/// Resolves a topic's current configuration.
 pub(crate) fn topic_config(shard: &Shard, image: &Image, topic: &Topic) -> TopicConfig {
     TopicConfig::resolve(&layers(shard, image), Some(&topic.configs))
 }
 
-/// What storage needs to know of them.
+/// Converts a topic configuration to the storage layer's log configuration.
 pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
     let forever = |limit: Option<u64>| limit.map_or(-1, capped);
-    // Without `delete` no age or size lets anything go.
+    // Without the `delete` cleanup policy, time and size retention do not apply.
     let kept = |limit| if config.cleanup.delete { forever(limit) } else { -1 };
     LogConfig {
         retention_ms: kept(config.retention_ms),
@@ -150,21 +152,21 @@ pub(crate) fn log_config(config: &TopicConfig) -> LogConfig {
     }
 }
 
-/// How long compaction rests when there is nothing to do.
+/// How long compaction sleeps when there is nothing to compact.
 pub(crate) fn compaction_backoff(shard: &Shard) -> Duration {
     let image = shard.view.image();
     let millis = layers(shard, &image).number("log.cleaner.backoff.ms").unwrap_or(15_000);
-    // Never without a pause.
+    // Enforce a minimum to avoid a busy loop.
     Duration::from_millis(millis).max(Duration::from_millis(10))
 }
 
-/// How long an idempotent producer may be silent before a partition forgets it.
+/// How long a partition keeps the state of an idle idempotent producer, in milliseconds.
 pub(crate) fn producer_silence_max_ms(shard: &Shard) -> i64 {
     let image = shard.view.image();
     layers(shard, &image).number("producer.id.expiration.ms").unwrap_or(24 * 60 * 60 * 1000)
 }
 
-/// What compaction may use on one shard now: its share of what all may.
+/// Returns one shard's share of the broker's current compaction limits.
 pub(crate) fn compaction_limits(shard: &Shard) -> CompactionLimits {
     let image = shard.view.image();
     let layers = layers(shard, &image);
@@ -174,26 +176,26 @@ pub(crate) fn compaction_limits(shard: &Shard) -> CompactionLimits {
     let shards = shard.count();
     CompactionLimits {
         key_bytes: (key_bytes / shards as u64).max(COMPACTION_BYTES_MIN),
-        // As much as can be said is no limit, and neither is less than nothing.
+        // The maximum value and non-positive values mean unlimited.
         bytes_per_second: rate
             .filter(|rate| *rate > 0.0 && *rate < f64::MAX)
             .map(|it| it / shards as f64),
     }
 }
 
-/// How often logs are held against their limits of age and size.
+/// The interval between checks of time and size retention.
 pub(crate) fn retention_interval(at_start: &ConfigMap) -> Duration {
     Duration::from_millis(
         start_number(at_start, "log.retention.check.interval.ms").unwrap_or(300_000),
     )
 }
 
-/// How long a follower may be behind before it leaves the in-sync set.
+/// How long a follower may lag before it is removed from the ISR.
 pub(crate) fn replica_lag_max(at_start: &ConfigMap) -> Duration {
     Duration::from_millis(start_number(at_start, "replica.lag.time.max.ms").unwrap_or(30_000))
 }
 
-/// A number that counts from the start to the end.
+/// Reads a numeric setting that cannot change after startup.
 fn start_number(at_start: &ConfigMap, name: &str) -> Option<u64> {
     Layers::new(&Image::new(), None, at_start).number(name)
 }
@@ -202,7 +204,8 @@ fn capped(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// The codec a topic insists on, and its level; none if each batch stays as it came.
+/// Returns the codec and level that a topic enforces, or `None` if batches keep the producer's
+/// codec.
 pub(crate) fn codec(config: &TopicConfig) -> Option<(Compression, Option<i32>)> {
     match config.compression {
         CompressionType::Producer => None,

@@ -1,4 +1,4 @@
-//! A shard's copy of what the cluster has decided, and where this broker keeps its partitions.
+//! A shard's copy of the cluster metadata, and the mapping of this broker's partitions to shards.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,35 +13,35 @@ use protocol::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::sync::Notify;
 use runtime::{Map, Nanos, ShardId};
 
-/// Who this broker is, as clients are told.
+/// This broker's identity as advertised to clients.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     /// The cluster's id, as text.
     pub(crate) cluster_id: String,
     /// This broker's id.
     pub(crate) broker_id: BrokerId,
-    /// Where others are told that each of its listeners is.
+    /// The advertised endpoint of each listener.
     pub(crate) endpoints: Vec<Endpoint>,
     /// The rack, if one was given.
     pub(crate) rack: Option<String>,
 }
 
-/// What the metadata becomes, in a form that can travel to other shards.
+/// A metadata update that can be sent to other shards.
 #[derive(Debug, Clone)]
 pub(crate) enum Next {
-    /// The next records of the log.
+    /// The next records of the metadata log.
     Records(Arc<[Record]>),
-    /// Another image, whatever lies between it and what is known: its version, and the records that build it.
+    /// A snapshot that replaces the current image: its version and the records that build it.
     Image(Offset, Arc<[Record]>),
 }
 
 impl Next {
-    /// All that an image says.
+    /// Creates a snapshot of `image`.
     pub(crate) fn image(image: &Image) -> Self {
         Self::Image(image.version(), image.snapshot().into())
     }
 
-    /// The records, whichever way they count.
+    /// The records of the update or snapshot.
     pub(crate) fn records(&self) -> &[Record] {
         match self {
             Self::Records(records) | Self::Image(_, records) => records,
@@ -49,7 +49,7 @@ impl Next {
     }
 }
 
-/// The metadata image and the homes of partitions. Every shard has one of its own.
+/// The metadata image and the owning shard of each partition. Every shard has its own copy.
 #[derive(Default)]
 pub(crate) struct View {
     image: RefCell<Rc<Image>>,
@@ -57,9 +57,10 @@ pub(crate) struct View {
     homes: RefCell<Map<TopicPartition, ShardId>>,
     is_cut_off: Cell<bool>,
     has_quotas: Cell<bool>,
-    /// Replicas of this broker whose logs cannot be made yet. Only shard 0 knows.
+    /// This broker's replicas whose logs could not be created yet. Tracked only on shard 0.
     unmade: RefCell<BTreeSet<TopicPartition>>,
-    /// Brokers that fell silent when they were last fenced, and when this one heard of it.
+    /// Brokers that were last fenced for missing heartbeats, and when this broker applied that
+    /// change.
     silent: RefCell<BTreeMap<BrokerId, Nanos>>,
 }
 
@@ -69,22 +70,22 @@ impl View {
         Self::default()
     }
 
-    /// What is decided now. It does not change under the caller, however long it is kept.
+    /// The current metadata image. It is an immutable snapshot, however long the caller keeps it.
     pub(crate) fn image(&self) -> Rc<Image> {
         Rc::clone(&self.image.borrow())
     }
 
-    /// Whether anybody has set quotas for clients.
+    /// Returns true if any client quotas are configured.
     pub(crate) fn has_quotas(&self) -> bool {
         self.has_quotas.get()
     }
 
-    /// The rules that count now.
+    /// The current ACLs.
     pub(crate) fn acls(&self) -> Rc<Acls> {
         Rc::clone(self.image.borrow().acls())
     }
 
-    /// Goes over to the next image and says what is different then.
+    /// Applies a metadata update and returns what changed.
     pub(crate) fn advance(&self, now: Nanos, next: &Next) -> Result<Changes, ApplyError> {
         let mut image = self.image.borrow_mut();
         let changes = match next {
@@ -108,27 +109,29 @@ impl View {
         Ok(changes)
     }
 
-    /// Waits for the next image.
+    /// Waits for the next metadata update.
     pub(crate) async fn until_advanced(&self) {
         self.advanced.notified().await;
     }
 
-    /// When this broker heard that another one is fenced; `None` if that one has stopped as it should, or long ago.
+    /// Returns when this broker learned that `broker` was fenced for missing heartbeats. `None` if
+    /// it shut down cleanly or was fenced long ago.
     pub(crate) fn silent_since(&self, broker: BrokerId) -> Option<Nanos> {
         self.silent.borrow().get(&broker).copied()
     }
 
-    /// Notes whether nobody in the cluster hears this broker.
+    /// Sets whether this broker is isolated from the cluster.
     pub(crate) fn note_cut_off(&self, is_cut_off: bool) {
         self.is_cut_off.set(is_cut_off);
     }
 
-    /// Whether nobody in the cluster hears this broker.
+    /// Returns true if this broker is isolated from the cluster.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.is_cut_off.get()
     }
 
-    /// Whether others lead by now what `broker`, this one, is said to lead here.
+    /// Returns true if this broker, `broker`, is isolated while the image lists it as leader of a
+    /// replicated partition, which has probably moved by now.
     pub(crate) fn is_outdated(&self, broker: BrokerId) -> bool {
         let counts_on_others = |it: &Partition| it.leader == Some(broker) && it.in_sync.len() > 1;
         let image = self.image();
@@ -136,17 +139,18 @@ impl View {
         self.is_cut_off.get() && led.any(counts_on_others)
     }
 
-    /// The shard that owns a partition of this broker.
+    /// Returns the shard that owns one of this broker's partitions.
     pub(crate) fn home(&self, partition: TopicPartition) -> Option<ShardId> {
         self.homes.borrow().get(&partition).copied()
     }
 
-    /// Learns where partitions live.
+    /// Records the owning shards of partitions.
     pub(crate) fn settle(&self, homes: &[(TopicPartition, ShardId)]) {
         self.homes.borrow_mut().extend(homes.iter().copied());
     }
 
-    /// What is said of a partition that this broker does not serve: is it another's, or nobody's?
+    /// Returns the error for a partition that this broker does not serve, depending on whether the
+    /// partition exists.
     pub(crate) fn absent(&self, partition: TopicPartition) -> ErrorCode {
         match self.image.borrow().partition(partition.topic, partition.index) {
             Some(_) => ErrorCode::NotLeaderOrFollower,
@@ -154,22 +158,23 @@ impl View {
         }
     }
 
-    /// Notes which replicas of this broker have no log yet.
+    /// Sets the replicas of this broker that have no log yet.
     pub(crate) fn note_unmade(&self, replicas: BTreeSet<TopicPartition>) {
         *self.unmade.borrow_mut() = replicas;
     }
 
-    /// Replicas of this broker that have no log yet.
+    /// Returns the replicas of this broker that have no log yet.
     pub(crate) fn unmade(&self) -> BTreeSet<TopicPartition> {
         self.unmade.borrow().clone()
     }
 
-    /// Forgets where a partition lived that this broker does not hold any more, and says it for the last time.
+    /// Removes the ownership entry of a partition that this broker no longer holds, and returns the
+    /// former owner.
     pub(crate) fn forget(&self, partition: TopicPartition) -> Option<ShardId> {
         self.homes.borrow_mut().remove(&partition)
     }
 
-    /// How many partitions each of `shards` shards owns.
+    /// Returns the number of partitions that each of the `shards` shards owns.
     pub(crate) fn load(&self, shards: usize) -> Vec<usize> {
         let mut load = vec![0; shards];
         for home in self.homes.borrow().values() {

@@ -1,4 +1,4 @@
-//! A client in the words of ACL rules. It can travel between shards.
+//! A client's identity for ACL checks, in a form that can be sent between shards.
 
 use std::net::IpAddr;
 
@@ -6,13 +6,13 @@ use metadata::acl::{Acls, Operation, ResourceType, Subject, Verdict};
 
 use crate::config::Authorization;
 
-/// See the module.
+/// A client's principal and host, with the authorizer settings that apply to it.
 #[derive(Debug)]
 pub(crate) struct Who {
     pub(crate) principal: String,
     pub(crate) host: String,
     is_super: bool,
-    /// `allow.everyone.if.no.acl.found`.
+    /// The value of `allow.everyone.if.no.acl.found`.
     may_without_rule: bool,
 }
 
@@ -30,7 +30,7 @@ impl Who {
         Subject { principal: &self.principal, host: &self.host }
     }
 
-    /// Whether these rules allow it.
+    /// Returns true if `acls` allow the operation.
     pub(crate) fn may(
         &self,
         acls: &Acls,

@@ -1,4 +1,4 @@
-//! `corelog acl`: list, add, remove, explain and apply rules that say who may do what.
+//! `corelog acl`: lists, adds, removes, explains and applies ACLs.
 
 use std::io::Write;
 
@@ -17,48 +17,49 @@ use crate::support::reach::{cluster_config, with_cluster};
 mod apply;
 mod explain;
 
-/// What to do with rules.
+/// Subcommands of `corelog acl`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// List rules.
+    /// List ACLs.
     #[command(after_help = "\
 Examples:
   corelog acl list
-  corelog acl list --topic orders          every rule that counts for this topic
+  corelog acl list --topic orders          all ACLs that apply to this topic
   corelog acl list --principal User:alice
-  corelog acl list --toml > rules.toml     to change, and give to 'acl apply'")]
+  corelog acl list --toml > rules.toml     edit it, then pass it to 'acl apply'")]
     List(ListArgs),
-    /// Allow or deny something. Takes effect immediately, on open connections too.
+    /// Add ACLs. They take effect immediately, including on open connections.
     #[command(after_help = "\
 Examples:
   corelog acl add --allow User:alice --operation write --topic orders
-  corelog acl add --allow User:alice --operation read --topic orders- --prefixed    all with this prefix
+  corelog acl add --allow User:alice --operation read --topic orders- --prefixed    all topics with this prefix
   corelog acl add --allow User:alice --operation read --group billing
   corelog acl add --allow 'User:*' --operation describe --topic '*'
   corelog acl add --deny User:bob --host 10.0.0.7 --operation all --topic orders")]
     Add(AddArgs),
-    /// Remove the matching rules and show them.
+    /// Remove the matching ACLs and print them.
     #[command(after_help = "\
 Examples:
   corelog acl remove --allow User:alice --operation write --topic orders
-  corelog acl remove --principal User:alice      all about her")]
+  corelog acl remove --principal User:alice      all ACLs of this principal")]
     Remove(RemoveArgs),
-    /// Show whether a principal may do something, which rule decides, and what would change it.
+    /// Show whether a principal may perform an operation, which ACL decides, and how to change the
+    /// result.
     #[command(after_help = "\
 Examples:
   corelog acl explain alice write topic:orders
   corelog acl explain alice read group:billing --host 10.0.0.7
   corelog acl explain alice create cluster")]
     Explain(explain::ExplainArgs),
-    /// Have exactly the rules of a file: shows what is added and removed, and does it.
+    /// Make the cluster's ACLs match a file: print the additions and removals, then apply them.
     #[command(after_help = "\
-The file:
+File format:
   [[rule]]
   allow = [\"User:alice\", \"User:bob\"]     # or deny
   operations = [\"read\", \"describe\"]
   topic = \"orders\"                        # or group, transactional-id, cluster = true
-  # prefixed = true                       # every name that begins so
-  # host = \"10.0.0.7\"                     # else from anywhere
+  # prefixed = true                       # match the name as a prefix
+  # host = \"10.0.0.7\"                     # default: any host
 
 Examples:
   corelog acl apply rules.toml --dry-run
@@ -67,19 +68,19 @@ Examples:
     Apply(apply::ApplyArgs),
 }
 
-/// A resource by its kind and name.
+/// Flags that select resources by type and name.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ResourceArgs {
-    /// A topic; '*' is every topic.
+    /// Topic name; '*' matches all topics.
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// A consumer group; '*' is every group.
+    /// Group id; '*' matches all groups.
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// A transactional id; '*' is every one.
+    /// Transactional id; '*' matches all transactional ids.
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// The cluster as a whole.
+    /// The cluster resource.
     #[arg(long = "cluster")]
     cluster_wide: bool,
     /// Treat the name as a prefix.
@@ -87,34 +88,35 @@ pub(crate) struct ResourceArgs {
     prefixed: bool,
 }
 
-/// `acl list`.
+/// Arguments of `corelog acl list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     resource: ResourceArgs,
-    /// Only rules about this user.
+    /// Only list ACLs of this principal.
     #[arg(long, value_name = "User:NAME")]
     principal: Option<String>,
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long, conflicts_with = "toml")]
     json: bool,
-    /// As a file for 'acl apply'.
+    /// Print in the file format of 'acl apply'.
     #[arg(long)]
     toml: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// Who, and what.
+/// Flags that give the principals, operations and host of ACLs.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RuleArgs {
     /// Principal to allow; may be given more than once. 'User:*' is all users.
     #[arg(long, value_name = "User:NAME")]
     allow: Vec<String>,
-    /// Principal to deny; overrides any rule that allows.
+    /// Principal to deny; a deny ACL overrides any allow ACL.
     #[arg(long, value_name = "User:NAME")]
     deny: Vec<String>,
-    /// What: read, write, create, delete, alter, describe, alter-configs, describe-configs, all ...
+    /// Operations: read, write, create, delete, alter, describe, alter-configs, describe-configs,
+    /// all, ...
     #[arg(long, value_name = "OPERATION,...", value_delimiter = ',', value_parser = operation)]
     operation: Vec<Operation>,
     /// From which IP address, or range such as 10.0.0.0/8 [default: any].
@@ -122,7 +124,7 @@ pub(crate) struct RuleArgs {
     host: Option<String>,
 }
 
-/// `acl add`.
+/// Arguments of `corelog acl add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
     #[command(flatten)]
@@ -133,12 +135,12 @@ pub(crate) struct AddArgs {
     cluster: ClusterArgs,
 }
 
-/// `acl remove`.
+/// Arguments of `corelog acl remove`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArgs {
     #[command(flatten)]
     rule: RuleArgs,
-    /// Whom the rules are about, whether they allow or deny.
+    /// Match both allow and deny ACLs of this principal.
     #[arg(long, value_name = "User:NAME", conflicts_with_all = ["allow", "deny"])]
     principal: Option<String>,
     #[command(flatten)]
@@ -159,7 +161,7 @@ impl AclCommand {
     }
 }
 
-/// Runs the command and writes what it says to `out`.
+/// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: AclCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| {
@@ -174,23 +176,24 @@ pub(crate) fn run(command: AclCommand, out: &mut dyn Write) -> Result<(), CliErr
     })
 }
 
-/// An operation as people and as Kafka's tools write it.
+/// Parses an ACL operation, ignoring case, hyphens and underscores so that Kafka's spellings work
+/// too.
 fn operation(text: &str) -> Result<Operation, String> {
     let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
     let found = Operation::ALL.iter().find(|one| plain(one.word()) == plain(text));
     found.copied().ok_or_else(|| {
         let words: Vec<&str> = Operation::ALL.iter().map(|one| one.word()).collect();
-        format!("there are {}", words.join(", "))
+        format!("valid operations: {}", words.join(", "))
     })
 }
 
-/// `alice` is `User:alice`.
+/// Adds the `User:` prefix to a name that has no principal type.
 fn principal(text: &str) -> String {
     if text.contains(':') { text.to_owned() } else { format!("User:{text}") }
 }
 
 impl ResourceArgs {
-    /// The resources that are named, each by kind and name.
+    /// Returns the type and name of each selected resource.
     fn named(&self) -> Vec<(ResourceType, &str)> {
         let cluster = self.cluster_wide.then_some(CLUSTER);
         let all = [
@@ -202,17 +205,17 @@ impl ResourceArgs {
         all.into_iter().filter_map(|(kind, name)| Some((kind, name?))).collect()
     }
 
-    /// How their names are meant; refuses what means something else than it looks.
+    /// Returns the pattern type, rejecting misleading uses of `--prefixed`.
     fn pattern(&self) -> Result<Pattern, CliError> {
         if !self.prefixed {
             return Ok(Pattern::Literal);
         }
         match self.named().iter().find(|(_, name)| *name == ANY) {
             Some((kind, _)) => Err(CliError::Usage(format!(
-                "'*' with --prefixed means names that begin with an asterisk; for every {kind} leave --prefixed out"
+                "'*' with --prefixed matches names that begin with an asterisk; omit --prefixed to match every {kind}"
             ))),
             None if self.cluster_wide => {
-                Err(CliError::Usage("--prefixed is for names; the cluster has none".to_owned()))
+                Err(CliError::Usage("--prefixed cannot be used with --cluster".to_owned()))
             }
             None => Ok(Pattern::Prefixed),
         }
@@ -225,7 +228,7 @@ async fn list(admin: &Admin, args: &ListArgs, out: &mut dyn Write) -> Result<(),
     let named = args.resource.named();
     let pattern = match args.resource.pattern()? {
         Pattern::Prefixed => PatternFilter::Only(Pattern::Prefixed),
-        // What counts for a name, not what is written like it.
+        // List all ACLs that apply to the name, including wildcard and prefixed ACLs.
         Pattern::Literal => PatternFilter::Match,
     };
     for (kind, name) in &named {
@@ -248,7 +251,7 @@ async fn list(admin: &Admin, args: &ListArgs, out: &mut dyn Write) -> Result<(),
     show(&acls, args.json, out)
 }
 
-/// Writes rules, one a line.
+/// Prints one ACL per line, as a table or as JSON.
 fn show(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError> {
     if as_json {
         for acl in acls {
@@ -266,7 +269,7 @@ fn show(acls: &[Acl], as_json: bool, out: &mut dyn Write) -> Result<(), CliError
         return Ok(());
     }
     let mut table =
-        new_table(&["RULE", "PRINCIPAL", "HOST", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
+        new_table(&["PERMISSION", "PRINCIPAL", "HOST", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
     for Acl { resource, pattern, name, entry } in acls {
         table.add_row([
             entry.permission.word(),
@@ -290,7 +293,7 @@ async fn add(admin: &Admin, args: &AddArgs, out: &mut dyn Write) -> Result<(), C
     Ok(())
 }
 
-/// Each user with each operation on each resource.
+/// Builds one ACL for each combination of principal, operation and resource.
 fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError> {
     let missing = |what: &str| Err(CliError::Usage(what.to_owned()));
     let (pattern, named) = (resource.pattern()?, resource.named());
@@ -322,7 +325,7 @@ fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError>
     if let Some(acl) = acls.iter().find(|acl| !makes_sense(acl)) {
         let words: Vec<&str> = acl.resource.operations().iter().map(|one| one.word()).collect();
         return Err(CliError::Usage(format!(
-            "nothing can be {} on a {}; there are all, {}",
+            "{} is not a valid operation on a {}; valid operations: all, {}",
             acl.entry.operation,
             acl.resource,
             words.join(", ")
@@ -331,7 +334,7 @@ fn rules(rule: &RuleArgs, resource: &ResourceArgs) -> Result<Vec<Acl>, CliError>
     Ok(acls)
 }
 
-/// Whether the operation exists for this kind of resource.
+/// Returns whether the ACL's operation exists for its resource type.
 fn makes_sense(acl: &Acl) -> bool {
     let operation = acl.entry.operation;
     operation == Operation::All || acl.resource.operations().contains(&operation)
@@ -345,13 +348,14 @@ async fn remove(admin: &Admin, args: &RemoveArgs, out: &mut dyn Write) -> Result
     }
     if removed.is_empty() {
         return Err(CliError::Unfinished(
-            "no rule matches; 'corelog acl list' shows all".to_owned(),
+            "no ACL matches; 'corelog acl list' shows all ACLs".to_owned(),
         ));
     }
     Ok(())
 }
 
-/// What is not said may be anything, but something has to be said.
+/// Builds the filters for `acl remove`. An omitted flag matches anything, but a principal or a
+/// resource is required.
 fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
     let (rule, pattern, named) = (&args.rule, args.resource.pattern()?, args.resource.named());
     let whom = |who: &Vec<String>, permission| {
@@ -363,7 +367,7 @@ fn filters(args: &RemoveArgs) -> Result<Vec<AclFilter>, CliError> {
     principals.extend(args.principal.iter().map(|who| (Some(principal(who)), None)));
     if principals.is_empty() && named.is_empty() {
         let what =
-            "say which rules: by --allow, --deny, --principal, or the resource they are about";
+            "specify which ACLs to remove: pass --allow, --deny, --principal or a resource";
         return Err(CliError::Usage(what.to_owned()));
     }
     if principals.is_empty() {

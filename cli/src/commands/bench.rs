@@ -1,4 +1,4 @@
-//! `corelog bench`: load from outside, and what the broker used to bear it.
+//! `corelog bench`: generates load and reports throughput, latency and the broker's resource usage.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -19,13 +19,13 @@ use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
 use crate::support::size::{self, Size};
 
-/// `bench`.
+/// Subcommands of `corelog bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Write records at a fixed rate, or as fast as they are acknowledged.
+    /// Produce records at a fixed rate, or as fast as they are acknowledged.
     #[command(after_help = "\
-At a fixed rate every record has a time at which it is due, and its latency counts from then: a broker that
-stalls is seen by all records that would have been sent meanwhile. Without a rate, latency counts from sending.
+At a fixed rate latency is measured from each record's scheduled send time, so a broker stall shows in
+all records scheduled during it. Without a rate, latency is measured from the actual send time.
 A broker on this machine is found by its port; its CPU, memory and disk writes are read from /proc.
 
 Examples:
@@ -36,26 +36,26 @@ Examples:
   corelog bench produce --transaction-records 100 --producers 10
   corelog bench produce --protocol native --partitions 1000 --request-batches 10 --json rows.jsonl")]
     Produce(ProduceArgs),
-    /// Read a topic from its beginning to the end it has now.
+    /// Consume a topic from the earliest offset to the current end offset.
     #[command(after_help = "\
-Latency is that of a fetch.
+The reported latency is that of a Fetch request.
 
 Examples:
   corelog bench consume --topic load --partitions 6
   corelog bench consume --topic load --partitions 6 --consumers 4 --json rows.jsonl")]
     Consume(ConsumeArgs),
-    /// Write records and read them: latency from when a record was due until it was read.
+    /// Produce and consume records, measuring latency from the scheduled send time to receipt.
     #[command(after_help = "\
-When a record was due stands in the record. Producers and consumers share this process, so one clock serves both.
+Each record carries its scheduled send time. Producers and consumers run in this process and share one clock.
 
 Examples:
   corelog bench end-to-end --rate 5000 --duration 60s
   corelog bench end-to-end --rate 20000 --partitions 6 --consumers 2 --linger 5ms --hdr-log e2e.hlog")]
     EndToEnd(EndToEndArgs),
-    /// Compare with Apache Kafka, workload by workload, on this machine.
+    /// Compare Corelog with Apache Kafka on this machine, workload by workload.
     #[command(after_help = "\
 Runs `ci/side-by-side` of the source tree, with its options: it installs Apache Kafka and NATS, builds what it needs,
-and starts all brokers itself. The short mode takes an hour, --full some hours; the machine should do nothing else.
+and starts all brokers itself. The short mode takes an hour, --full several hours; keep the machine otherwise idle.
 
 Examples:
   corelog bench matrix
@@ -65,125 +65,128 @@ Examples:
     Matrix(MatrixArgs),
 }
 
-/// For the harness.
+/// Arguments of `corelog bench matrix`, passed on to `ci/side-by-side`.
 #[derive(Debug, Args)]
 pub(crate) struct MatrixArgs {
-    /// Workloads by name or number [default: all], and options: see the head of `ci/side-by-side`.
+    /// Workloads by name or number [default: all], and the options listed at the top of
+    /// `ci/side-by-side`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
     arguments: Vec<OsString>,
 }
 
-/// What every load needs.
+/// Flags shared by all benchmarks.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// The topic; created if it is not there and something is written.
+    /// Topic to use. Benchmarks that produce create it if it does not exist.
     #[arg(long, default_value = "bench")]
     topic: String,
-    /// Its partitions, from 0 on.
+    /// Number of partitions to use, starting at partition 0.
     #[arg(long, default_value_t = 6)]
     partitions: u32,
-    /// Measure for so long, e.g. 30s.
+    /// Length of the measurement, e.g. 30s.
     #[arg(long, default_value = "10s", value_parser = size::duration)]
     duration: Duration,
-    /// Fixes payload, keys and their order.
+    /// Random seed for payloads, keys and key order.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The broker's process, if it cannot be found by its port.
+    /// Process id of the broker, if it cannot be found by its port.
     #[arg(long, value_name = "PID")]
     broker_pid: Option<u32>,
-    /// Append the run as one line of JSON to this file; - prints it instead of the table.
+    /// Append the result to this file as one line of JSON; '-' prints the JSON instead of the
+    /// table.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Write latencies as an HdrHistogram log, one interval a second.
+    /// Write latencies to this file as an HdrHistogram log with one-second intervals.
     #[arg(long, value_name = "FILE")]
     hdr_log: Option<PathBuf>,
-    /// Draw latency by percentile and throughput over time.
+    /// Write charts of latency by percentile and throughput over time to this SVG file.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
 }
 
-/// How records are written.
+/// Producer settings of a benchmark.
 #[derive(Debug, Args)]
 pub(crate) struct LoadArgs {
-    /// The size of a value.
+    /// Size of each record value.
     #[arg(long, default_value = "1KiB", value_name = "SIZE")]
     record_bytes: Size,
-    /// A batch is full when one more record would make it larger than this, before compression.
+    /// Maximum batch size, before compression.
     #[arg(long, default_value = "16KiB", value_name = "SIZE")]
     batch_bytes: Size,
-    /// Batches, each for another partition, in one request at most.
+    /// Maximum number of batches per request, each for a different partition.
     #[arg(long, default_value_t = 1, value_name = "N")]
     request_batches: u32,
-    /// How long a batch that is not full waits for more records.
+    /// How long a partial batch waits for more records.
     #[arg(long, default_value = "0ms", value_parser = size::duration)]
     linger: Duration,
-    /// 0, 1 or all.
+    /// Required acknowledgements: 0, 1 or all.
     #[arg(long, default_value = "all", value_parser = acks)]
     acks: i16,
-    /// none, gzip, snappy, lz4 or zstd.
+    /// Compression codec: none, gzip, snappy, lz4 or zstd.
     #[arg(long, default_value = "none", value_parser = compression, value_name = "CODEC")]
     compression: Compression,
-    /// What values are made of.
+    /// Content of the record values.
     #[arg(long, value_enum, default_value_t = PayloadArg::Text)]
     payload: PayloadArg,
-    /// How many keys there are; 0 for records without keys, which fill one partition's batch after the other's.
+    /// Number of distinct keys. With 0, records have no key and fill one partition's batch at a
+    /// time.
     #[arg(long, default_value_t = 0, value_name = "N")]
     keys: u32,
-    /// How often each key comes.
+    /// Frequency distribution of the keys.
     #[arg(long, value_enum, default_value_t = KeyDistributionArg::Uniform)]
     key_distribution: KeyDistributionArg,
-    /// Number the batches, as Kafka's producers do by default.
+    /// Enable idempotence, as Kafka's producers do by default.
     #[arg(long)]
     idempotent: bool,
-    /// Write in transactions of so many records each; 0 for none. The latency of records counts until they are committed.
+    /// Records per transaction; 0 disables transactions. Latency is then measured until the commit.
     #[arg(long, default_value_t = 0, value_name = "N")]
     transaction_records: u32,
-    /// Producers, each with a connection of its own.
+    /// Number of producers, each with its own connection.
     #[arg(long, default_value_t = 1, value_name = "N")]
     producers: u32,
-    /// Requests unanswered per connection at most.
+    /// Maximum number of in-flight requests per connection.
     #[arg(long, default_value_t = 5, value_name = "N")]
     in_flight: u32,
-    /// Not measured, before the rest.
+    /// Warm-up time before the measurement starts.
     #[arg(long, default_value = "2s", value_parser = size::duration)]
     warm_up: Duration,
 }
 
-/// How records are read.
+/// Consumer settings of a benchmark.
 #[derive(Debug, Args)]
 pub(crate) struct ReadArgs {
-    /// Consumers, each with a share of the partitions.
+    /// Number of consumers; the partitions are divided among them.
     #[arg(long, default_value_t = 1, value_name = "N")]
     consumers: u32,
-    /// Bytes asked for per fetch.
+    /// Maximum bytes per fetch response.
     #[arg(long, default_value = "50MiB", value_name = "SIZE")]
     fetch_bytes: Size,
-    /// Bytes asked for per partition in a fetch.
+    /// Maximum bytes per partition in a fetch response.
     #[arg(long, default_value = "1MiB", value_name = "SIZE")]
     partition_bytes: Size,
     /// Minimum bytes per fetch response.
     #[arg(long, default_value = "1", value_name = "SIZE")]
     fetch_bytes_min: Size,
-    /// How long the broker may wait for them.
+    /// How long the broker may wait for --fetch-bytes-min.
     #[arg(long, default_value = "500ms", value_parser = size::duration)]
     fetch_wait: Duration,
 }
 
-/// `bench produce`.
+/// Arguments of `corelog bench produce`.
 #[derive(Debug, Args)]
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     common: CommonArgs,
     #[command(flatten)]
     load: LoadArgs,
-    /// Records per second of all producers together; 0 is as fast as they are acknowledged.
+    /// Total records per second across all producers; 0 means as fast as they are acknowledged.
     #[arg(long, default_value_t = 0, value_name = "N")]
     rate: u64,
 }
 
-/// `bench consume`.
+/// Arguments of `corelog bench consume`.
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArgs {
     #[command(flatten)]
@@ -192,7 +195,7 @@ pub(crate) struct ConsumeArgs {
     read: ReadArgs,
 }
 
-/// `bench end-to-end`.
+/// Arguments of `corelog bench end-to-end`.
 #[derive(Debug, Args)]
 pub(crate) struct EndToEndArgs {
     #[command(flatten)]
@@ -201,26 +204,26 @@ pub(crate) struct EndToEndArgs {
     load: LoadArgs,
     #[command(flatten)]
     read: ReadArgs,
-    /// Records per second of all producers together; 0 is as fast as they are acknowledged.
+    /// Total records per second across all producers; 0 means as fast as they are acknowledged.
     #[arg(long, default_value_t = 5_000, value_name = "N")]
     rate: u64,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum PayloadArg {
-    /// Words; compresses about as text does.
+    /// Words, which compress about as well as natural text.
     Text,
-    /// Random bytes; does not compress.
+    /// Random bytes, which do not compress.
     Random,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum KeyDistributionArg {
-    /// All equally often.
+    /// All keys are equally likely.
     Uniform,
-    /// The n-th key 1/n as often as the first.
+    /// The n-th key is 1/n as likely as the first.
     Zipf,
-    /// One after the other.
+    /// Keys are used in rotation.
     RoundRobin,
 }
 
@@ -229,16 +232,16 @@ fn acks(text: &str) -> Result<i16, String> {
         "0" => Ok(0),
         "1" => Ok(1),
         "all" | "-1" => Ok(-1),
-        _ => Err("acks is 0, 1 or all".to_owned()),
+        _ => Err("acks must be 0, 1 or all".to_owned()),
     }
 }
 
 fn compression(text: &str) -> Result<Compression, String> {
-    let unknown = || "the codecs are none, gzip, snappy, lz4 and zstd".to_owned();
+    let unknown = || "valid codecs: none, gzip, snappy, lz4 and zstd".to_owned();
     Compression::from_name(text).ok_or_else(unknown)
 }
 
-/// Runs the load and tells what was measured.
+/// Runs the benchmark and reports the results.
 pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), CliError> {
     let (common, produce, consume, warm_up) = match command {
         BenchCommand::Produce(args) => {
@@ -292,14 +295,14 @@ pub(crate) fn run(command: BenchCommand, out: &mut impl Write) -> Result<(), Cli
     writeln!(out, "{table}").map_err(CliError::Stdout)
 }
 
-/// Becomes the harness; returns only if that is not possible.
+/// Replaces this process with `ci/side-by-side`. Returns only if that fails.
 fn matrix(args: &MatrixArgs) -> CliError {
-    // Either will do; without both it is said below what to do.
+    // Either path is enough to find the source tree. If both fail, the usage error below applies.
     let program = std::env::current_exe().ok();
     let here = std::env::current_dir().ok();
     let Some(harness) = program.iter().chain(&here).find_map(|path| harness_near(path)) else {
         return CliError::Usage(
-            "bench matrix needs Corelog's source tree: run it there, or from the build in it"
+            "bench matrix needs Corelog's source tree: run it inside a checkout, or use a binary built there"
                 .into(),
         );
     };
@@ -307,7 +310,7 @@ fn matrix(args: &MatrixArgs) -> CliError {
     CliError::File { path: harness, error }
 }
 
-/// The harness of the source tree that holds `path`.
+/// Finds `ci/side-by-side` in the source tree that contains `path`.
 fn harness_near(path: &Path) -> Option<PathBuf> {
     let roots = path.ancestors().filter(|root| root.join("bench/peers/Cargo.toml").is_file());
     roots.map(|root| root.join("ci/side-by-side")).find(|harness| harness.is_file())
@@ -365,7 +368,7 @@ fn consume_plan(args: &ReadArgs) -> Result<ConsumePlan, CliError> {
     })
 }
 
-/// A size that the protocols carry in 31 bits.
+/// Checks that `size` fits in the signed 32-bit size fields of the wire protocols.
 fn small(flag: &str, size: Size) -> Result<u32, CliError> {
     let fits = i32::try_from(size.0).ok().map(i32::cast_unsigned);
     fits.ok_or_else(|| CliError::Usage(format!("{flag} must be less than 2 GiB")))

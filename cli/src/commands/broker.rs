@@ -1,4 +1,4 @@
-//! `corelog broker`: one broker of a cluster that coordinators lead.
+//! `corelog broker`: runs one broker of a cluster that is managed by separate coordinators.
 
 use broker::config::Membership;
 use clap::Args;
@@ -8,23 +8,23 @@ use crate::support::error::CliError;
 use crate::support::ordinal::ordinal;
 use crate::support::serve::{self, ServeArgs};
 
-/// `broker`.
+/// Arguments of `corelog broker`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It joins the cluster of the coordinators it is given, and prints one line that begins with 'ready' once it serves.
-The directory belongs to this broker and this cluster from then on.
+The broker joins the cluster of the given coordinators and prints a line starting with 'ready' once it is serving.
+From then on the data directory is bound to this broker id and this cluster.
 
 Examples:
   corelog broker --id 1 --dir /data/1 --coordinators c1:9292,c2:9292,c3:9292 \\
       --kafka 0.0.0.0:9092 --advertise broker-1.example.com:9092 --native 0.0.0.0:9192
   corelog broker --config /etc/corelog/broker.toml
 
-The file of --config is TOML with the same names as the flags; [defaults] holds Kafka's broker settings.")]
+The --config file is TOML with keys named like the flags; [defaults] holds Kafka's broker settings.")]
 pub(crate) struct BrokerArgs {
-    /// The number by which clients and coordinators know this broker, or a name that ends in it: corelog-2.
+    /// Broker id, or a name that ends in the id, such as corelog-2.
     #[arg(long, value_name = "N", value_parser = ordinal::<i32>)]
     id: Option<i32>,
-    /// The coordinators of the cluster; one that answers is enough.
+    /// Addresses of the cluster's coordinators; one reachable address is enough.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     coordinators: Vec<String>,
     /// The broker's rack: replicas are spread over racks, and consumers can read from the nearest.
@@ -34,21 +34,21 @@ pub(crate) struct BrokerArgs {
     serve: ServeArgs,
 }
 
-/// Runs the broker until it is told to stop.
+/// Runs the broker until it receives a stop signal.
 pub(crate) fn run(args: &BrokerArgs) -> Result<(), CliError> {
     crate::support::logs::to_stderr("info");
     let mut file = args.serve.file()?;
     let missing = |flag: &str| CliError::Usage(format!("{flag} is missing"));
     let id = args.id.or(file.id).ok_or_else(|| missing("--id"))?;
     let id = BrokerId::new(id)
-        .ok_or_else(|| CliError::Usage(format!("--id {id}: a broker's number is 0 or above")))?;
+        .ok_or_else(|| CliError::Usage(format!("--id {id}: a broker id must not be negative")))?;
     if !args.coordinators.is_empty() {
         file.coordinators.clone_from(&args.coordinators);
     }
     if file.coordinators.is_empty() {
         return Err(missing("--coordinators"));
     }
-    // A zone that a template does not know is no rack.
+    // Deployment templates expand an unknown zone to an empty string, which means no rack.
     file.rack = args.rack.clone().or(file.rack).filter(|rack| !rack.is_empty());
     if args.serve.dir.is_none() && file.dir.is_none() {
         return Err(missing("--dir"));

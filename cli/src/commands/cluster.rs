@@ -1,4 +1,5 @@
-//! `corelog cluster`: describe it, plan and carry out moves of replicas, elect leaders.
+//! `corelog cluster`: describes the cluster, plans and runs partition reassignments, and elects
+//! leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -24,58 +25,61 @@ mod quorum;
 mod reassign;
 mod throttle;
 
-/// What a copy is taken to reach, for an estimate of the time.
+/// Assumed replication rate, used to estimate how long a reassignment takes.
 const COPY_BYTES_PER_SECOND: u64 = 100 << 20;
 
-/// What to do with the cluster.
+/// Subcommands of `corelog cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show coordinators and brokers, and what each broker carries.
+    /// Show the coordinators, the brokers and the load on each broker.
     #[command(after_help = "\
 Examples:
   corelog cluster describe -b broker-1:9092
   corelog cluster describe --json")]
     Describe(DescribeArgs),
-    /// Show which replicas would move to balance the brokers, and how many bytes that copies. Moves nothing.
+    /// Show which replicas would move to balance the brokers, and how many bytes would be copied.
+    /// Changes nothing.
     #[command(after_help = "\
 Examples:
   corelog cluster plan                     after a broker was added
-  corelog cluster plan --drain 3           before broker 3 is taken away
+  corelog cluster plan --drain 3           before broker 3 is removed
   corelog cluster plan --replication-factor 3
-  corelog cluster plan --out moves.json    to look over, change, and give to 'cluster reassign --plan'")]
+  corelog cluster plan --out moves.json    review it, then pass it to 'cluster reassign --plan'")]
     Plan(PlanArgs),
-    /// Move replicas as 'cluster plan' says, or as a file says, and wait until that is done.
+    /// Move replicas according to 'cluster plan' or a plan file, and wait for completion.
     #[command(after_help = "\
 Examples:
   corelog cluster reassign
-  corelog cluster reassign --drain 3 --throttle 50MiB    copies leave room for clients
+  corelog cluster reassign --drain 3 --throttle 50MiB    leaves bandwidth for clients
   corelog cluster reassign --plan moves.json --no-wait")]
     Reassign(ReassignArgs),
-    /// Let all copies go as fast as they can, after a 'cluster reassign --throttle' that was interrupted.
+    /// Remove all replication throttles, for example after an interrupted 'cluster reassign
+    /// --throttle'.
     Unthrottle(UnthrottleArgs),
-    /// Have a coordinator that runs join the quorum, and wait until it votes.
+    /// Add a running coordinator to the quorum and wait until it is a voter.
     #[command(after_help = "\
-Start it first, with --quorum naming those that there are and itself.
+Start the new coordinator first, with --quorum listing the existing coordinators and itself.
 
 Examples:
   corelog cluster add-coordinator 2@c2.example.com:9292")]
     AddCoordinator(AddCoordinatorArgs),
-    /// Have a coordinator leave the quorum, and wait until it has.
+    /// Remove a coordinator from the quorum and wait until it has left.
     #[command(after_help = "\
 Examples:
   corelog cluster remove-coordinator 1")]
     RemoveCoordinator(RemoveCoordinatorArgs),
-    /// Allow the formats of a new release, on disk and between members, after an upgrade. There is no way back.
+    /// Finalize an upgrade: enable the new release's on-disk and inter-node formats. This cannot be
+    /// undone.
     #[command(after_help = "\
-Until then every member can go back to the release before.
+Until the upgrade is finalized, every node can be rolled back to the previous release.
 
 Examples:
-  corelog cluster finalize --dry-run    what it allows, and whether every member is ready
+  corelog cluster finalize --dry-run    shows the changes, and whether all nodes are ready
   corelog cluster finalize")]
     Finalize(FinalizeArgs),
-    /// Make certificates by which brokers and coordinators know each other.
+    /// Generate certificates for mutual TLS between brokers and coordinators.
     #[command(after_help = "\
-Each member's configuration file then has, with its own name:
+Then add this to each node's configuration file, using that node's name:
   [members]
   ca = \"members/ca.pem\"
   certificate = \"members/broker-1.pem\"
@@ -84,7 +88,7 @@ Each member's configuration file then has, with its own name:
 Examples:
   corelog cluster certificates coordinator-1 broker-1 broker-2 broker-3")]
     Certificates(CertificatesArgs),
-    /// Have the preferred replicas lead again, or force an unclean election.
+    /// Run a preferred leader election, or force an unclean election.
     #[command(after_help = "\
 Examples:
   corelog cluster elect
@@ -92,20 +96,20 @@ Examples:
     Elect(ElectArgs),
 }
 
-/// `cluster describe`.
+/// Arguments of `corelog cluster describe`.
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// What to plan.
+/// Goals of a reassignment plan.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PlanOptions {
-    /// Brokers to drain.
+    /// Move all replicas off these brokers.
     #[arg(long, value_name = "ID,...", value_delimiter = ',')]
     drain: Vec<i32>,
     /// Give every partition this many replicas.
@@ -113,12 +117,12 @@ pub(crate) struct PlanOptions {
     replication_factor: Option<usize>,
 }
 
-/// `cluster plan`.
+/// Arguments of `corelog cluster plan`.
 #[derive(Debug, Args)]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     options: PlanOptions,
-    /// Copy rate a second assumed for the time estimate [default: 100MiB].
+    /// Replication rate per second to assume for the time estimate [default: 100MiB].
     #[arg(long, value_name = "SIZE")]
     rate: Option<Size>,
     /// Write the moves to this file, in the format of kafka-reassign-partitions.
@@ -128,72 +132,73 @@ pub(crate) struct PlanArgs {
     cluster: ClusterArgs,
 }
 
-/// `cluster reassign`.
+/// Arguments of `corelog cluster reassign`.
 #[derive(Debug, Args)]
 pub(crate) struct ReassignArgs {
     #[command(flatten)]
     options: PlanOptions,
-    /// Move what this file says instead.
+    /// Run the reassignments in this file instead of computing a plan.
     #[arg(long, value_name = "FILE", conflicts_with = "drain")]
     plan: Option<PathBuf>,
-    /// Copy no more than this in a second, into and out of each broker, until all have moved.
+    /// Limit replication into and out of each broker to this many bytes per second until the
+    /// reassignment completes.
     #[arg(long, value_name = "SIZE", conflicts_with = "no_wait")]
     throttle: Option<Size>,
-    /// Return as soon as the moves have begun.
+    /// Return as soon as the reassignment has started.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `cluster unthrottle`.
+/// Arguments of `corelog cluster unthrottle`.
 #[derive(Debug, Args)]
 pub(crate) struct UnthrottleArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `cluster add-coordinator`.
+/// Arguments of `corelog cluster add-coordinator`.
 #[derive(Debug, Args)]
 pub(crate) struct AddCoordinatorArgs {
-    /// Its number, and where the others reach it.
+    /// Id of the coordinator and the address at which other nodes reach it.
     #[arg(value_name = "N@HOST:PORT", value_parser = quorum::member)]
     member: quorum::Member,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `cluster remove-coordinator`.
+/// Arguments of `corelog cluster remove-coordinator`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveCoordinatorArgs {
-    /// Its number.
+    /// Id of the coordinator.
     #[arg(value_name = "N")]
     id: i32,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `cluster finalize`.
+/// Arguments of `corelog cluster finalize`.
 #[derive(Debug, Args)]
 pub(crate) struct FinalizeArgs {
-    /// Change nothing; say what would be allowed.
+    /// Only show what would be enabled.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `cluster elect`.
+/// Arguments of `corelog cluster elect`.
 #[derive(Debug, Args)]
 pub(crate) struct ElectArgs {
-    /// Partitions without a leader, TOPIC:NUMBER: any live replica may lead them.
+    /// Leaderless partitions, as TOPIC:NUMBER, for which any live replica may be elected.
     #[arg(long, value_name = "TOPIC:NUMBER", value_parser = place)]
     unclean: Vec<Place>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// The file of kafka-reassign-partitions.
+/// The JSON file format of `kafka-reassign-partitions`.
 #[derive(Debug, Serialize, Deserialize)]
 struct MovesFile {
     version: u32,
@@ -208,14 +213,14 @@ struct MovesPartition {
 }
 
 fn place(text: &str) -> Result<Place, String> {
-    let wrong = || format!("{text:?} is not a partition; write for example orders:3");
+    let wrong = || format!("{text:?} is not a partition; expected TOPIC:NUMBER, such as orders:3");
     let (topic, number) = text.rsplit_once(':').ok_or_else(wrong)?;
     let number = number.parse().ok().filter(|number| *number >= 0).ok_or_else(wrong)?;
     Ok((topic.to_owned(), number))
 }
 
 impl ClusterCommand {
-    /// How to reach the cluster; nothing if the command needs none.
+    /// Returns the connection flags, or `None` for a subcommand that runs offline.
     fn cluster(&self) -> Option<&ClusterArgs> {
         match self {
             Self::Certificates(_) => None,
@@ -231,7 +236,7 @@ impl ClusterCommand {
     }
 }
 
-/// Runs the command and writes what it says to `out`.
+/// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = match (&command, command.cluster()) {
         (ClusterCommand::Certificates(args), _) => return members::certify(args, out),
@@ -252,7 +257,7 @@ pub(crate) fn run(command: ClusterCommand, out: &mut dyn Write) -> Result<(), Cl
     })
 }
 
-/// Every partition with its replicas and size.
+/// Fetches the replica assignment and size of every partition.
 async fn held(admin: &Admin) -> Result<Vec<Held>, CliError> {
     let sizes = admin.partition_bytes().await?;
     let mut all = Vec::new();
@@ -266,7 +271,7 @@ async fn held(admin: &Admin) -> Result<Vec<Held>, CliError> {
     Ok(all)
 }
 
-/// What one broker carries.
+/// Replica counts and data size of one broker.
 #[derive(Debug, Default, Clone, Copy)]
 struct Carried {
     leads: usize,
@@ -300,7 +305,7 @@ async fn describe(
         }
     }
     if args.json {
-        // One that is away has no address, but is still to hold its replicas.
+        // A broker that is down has no address, but it still has replicas assigned.
         let there = view.brokers.iter().map(|broker| broker.id);
         let all: BTreeSet<i32> = there.chain(carried.keys().copied()).collect();
         let brokers = all.into_iter().map(|id| {
@@ -324,9 +329,9 @@ async fn describe(
         });
         return say(out, &line.to_string());
     }
-    say(out, &format!("cluster {}", view.cluster_id.as_deref().unwrap_or("without a name")))?;
+    say(out, &format!("cluster {}", view.cluster_id.as_deref().unwrap_or("(no id)")))?;
     say(out, &formats.to_string())?;
-    let mut table = new_table(&["COORDINATOR", "PART", "METADATA UP TO"]);
+    let mut table = new_table(&["COORDINATOR", "ROLE", "OFFSET"]);
     for member in &quorum {
         let part = match (member.leads, member.votes) {
             (true, _) => "controller",
@@ -336,7 +341,7 @@ async fn describe(
         table.add_row([member.id.to_string(), part.to_owned(), member.end.to_string()]);
     }
     say(out, &table.trim_fmt())?;
-    let header = ["BROKER", "ADDRESS", "RACK", "LEADS", "REPLICAS", "NOT IN SYNC", "SIZE"];
+    let header = ["BROKER", "ADDRESS", "RACK", "LEADERS", "REPLICAS", "OUT OF SYNC", "SIZE"];
     let mut table = new_table(&header);
     for broker in &view.brokers {
         let it = carried.remove(&broker.id).unwrap_or_default();
@@ -351,7 +356,7 @@ async fn describe(
         ]);
     }
     for (id, it) in carried {
-        let away = [id.to_string(), "away".to_owned(), String::new(), "0".to_owned()];
+        let away = [id.to_string(), "down".to_owned(), String::new(), "0".to_owned()];
         let rest = [it.replicas.to_string(), it.behind.to_string(), human_bytes(it.bytes)];
         table.add_row(away.into_iter().chain(rest));
     }
@@ -383,17 +388,17 @@ async fn show_plan(
         replicas: it.to.clone(),
     });
     let file = MovesFile { version: 1, partitions: partitions.collect() };
-    let text = serde_json::to_string_pretty(&file).expect("names and numbers are JSON");
+    let text = serde_json::to_string_pretty(&file).expect("strings and integers always serialize");
     std::fs::write(path, text).map_err(|error| CliError::File { path: path.clone(), error })
 }
 
 fn tell_moves(moves: &[Move], rate: u64, out: &mut dyn Write) -> Result<(), CliError> {
     if moves.is_empty() {
-        return say(out, "nothing has to move");
+        return say(out, "no partitions need to move");
     }
     let list =
         |brokers: &[i32]| brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let mut table = new_table(&["TOPIC", "PARTITION", "FROM", "TO", "COPIES"]);
+    let mut table = new_table(&["TOPIC", "PARTITION", "FROM", "TO", "TO COPY"]);
     for it in moves {
         let (topic, partition) = it.held.place.clone();
         let (from, to) = (list(&it.held.replicas), list(&it.to));
@@ -403,7 +408,7 @@ fn tell_moves(moves: &[Move], rate: u64, out: &mut dyn Write) -> Result<(), CliE
     let bytes: u64 = moves.iter().map(Move::copied_bytes).sum();
     let (count, size, seconds) = (moves.len(), human_bytes(bytes), bytes / rate);
     let rate = human_bytes(rate);
-    say(out, &format!("{count} partitions move, {size} are copied: {seconds} s at {rate}/s"))
+    say(out, &format!("{count} partitions to move, {size} to copy: about {seconds} s at {rate}/s"))
 }
 
 async fn unthrottle(cluster: &Cluster, out: &mut dyn Write) -> Result<(), CliError> {

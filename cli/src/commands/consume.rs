@@ -1,4 +1,4 @@
-//! `corelog consume`: records become standard output.
+//! `corelog consume`: writes the records of a topic to standard output.
 
 mod group;
 mod output;
@@ -22,10 +22,10 @@ use crate::support::reach::{cluster_config, with_cluster, with_cluster_until_sto
 use crate::support::size::{Size, duration};
 use crate::support::start::Start;
 
-/// How often it is looked whether something other than records has happened.
+/// Poll timeout, which bounds how long it takes to notice a stop condition.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// `consume`.
+/// Arguments of `corelog consume`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Formats:
@@ -36,9 +36,9 @@ Formats:
               %h headers, %K and %S length of key and value, %% a percent sign
 
 Examples:
-  corelog consume orders                          everything, and what comes
-  corelog consume orders --exit                   everything that is there now
-  corelog consume orders --offset latest          only what comes
+  corelog consume orders                          all records, then wait for more
+  corelog consume orders --exit                   all current records, then exit
+  corelog consume orders --offset latest          only new records
   corelog consume orders --offset -10 --exit      the last 10 of each partition
   corelog consume orders --since 15m --format json
   corelog consume orders --partition 3 --offset 1200 --count 5
@@ -46,65 +46,68 @@ Examples:
   corelog consume files --partition 0 --format raw --exit > video.mp4
 
 Groups:
-  The members of a group share the partitions of a topic, whatever client they are. The group remembers
-  how far it has read: the next member goes on there. What was written to standard output is committed
-  every few seconds and at the end, so after a crash some records may be written again, and none is left
-  out. Ctrl-C commits and leaves at once. The group uses the consumer protocol (KIP-848).
+  The members of a consumer group divide a topic's partitions, whichever client they use, and resume from
+  the group's committed offsets. Offsets of printed records are committed every few seconds and on exit,
+  so after a crash some records may be printed again, but none is skipped.
+  Ctrl-C commits and leaves the group. The group uses the consumer protocol (KIP-848).
 
-  corelog consume orders --group billing          share with the other members of 'billing'
-  corelog consume orders --group billing --exit   what 'billing' has not read yet
+  corelog consume orders --group billing          consume as a member of 'billing'
+  corelog consume orders --group billing --exit   consume the group's backlog, then exit
   corelog consume orders --group new --offset latest
-  corelog group describe billing                  how far it has read, and who is in it
+  corelog group describe billing                  show offsets, lag and members
 
 Queues:
-  Each record goes to one member of a share group, any that is free, and is done when it was written to
-  standard output. What was taken and not written goes to others at the end, at Ctrl-C, or when its time
-  is up. A new group begins at the end of the topic, unless --offset earliest says otherwise.
+  Each record is delivered to one member of a share group and is acknowledged once it is printed.
+  Acquired records that were not printed are released on exit, on Ctrl-C, or when their lock expires.
+  A new group starts at the end of the topic unless --offset earliest is given.
 
   corelog consume jobs --share workers --offset earliest
   corelog consume jobs --share workers --count 1  one job
   corelog consume jobs --share workers --count 1 --reject
-                                                  one that nobody can do: to the dead letters
-  corelog group describe workers                  what is left, and what members have in flight")]
+                                                  send one job to the dead-letter queue
+  corelog group describe workers                  show lag and in-flight records")]
 pub(crate) struct ConsumeArgs {
-    /// The topic.
+    /// Topic to consume.
     topic: String,
-    /// Read as a member of this consumer group, which goes on where it stopped; see below.
+    /// Consume as a member of this consumer group, resuming from its committed offsets; see below.
     #[arg(long, short, value_name = "NAME", conflicts_with = "partition")]
     group: Option<String>,
-    /// Take records as a member of this share group, in which each record goes to one member; see below.
+    /// Consume as a member of this share group, which delivers each record to one member; see
+    /// below.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["group", "partition", "since", "exit"])]
     share: Option<String>,
-    /// With --share: give up what was written, instead of accepting it.
+    /// With --share: reject the printed records instead of accepting them.
     #[arg(long, requires = "share")]
     reject: bool,
     /// Only this partition; may be given more than once [default: all].
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
-    /// Where to begin: earliest, latest, an offset, or -N for the last N of each partition [default: earliest]. With
-    /// --group or --share: earliest or latest, where the group has read nothing yet.
+    /// Start position: earliest, latest, an offset, or -N for the last N records of each partition
+    /// [default: earliest]. With --group or --share: earliest or latest, for partitions in which
+    /// the group has no offset yet.
     #[arg(long, short, value_name = "WHERE", allow_hyphen_values = true)]
     offset: Option<Start>,
-    /// Begin at the first record of this time: 2026-03-01T12:00:00Z, milliseconds since 1970, or how long ago (15m).
+    /// Start at the first record at or after this time: 2026-03-01T12:00:00Z, Unix milliseconds, or
+    /// an age (15m).
     #[arg(long, value_name = "TIME", conflicts_with = "offset")]
     since: Option<Moment>,
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     count: Option<u64>,
-    /// Stop at the newest record that existed at the start.
+    /// Exit at the end offsets that the partitions had when the command started.
     #[arg(long, short)]
     exit: bool,
-    /// Stop when nothing has come for this long.
+    /// Exit when no record has arrived for this long.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     idle_timeout: Option<Duration>,
-    /// How records are written; see below.
+    /// Output format; see below.
     #[arg(long, short, value_name = "FORMAT", default_value = "value")]
     format: Format,
     /// Write the key and this separator before each value; \\t and \\n stand for tab and newline.
     #[arg(long, short, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
-    /// Whether records of open and aborted transactions are written, too. Without them, nothing is read from the first open
-    /// transaction on until it has ended.
+    /// Whether to include records of open and aborted transactions. With read_committed, reading
+    /// pauses at the first open transaction until it ends.
     #[arg(
         long,
         value_enum,
@@ -113,23 +116,23 @@ pub(crate) struct ConsumeArgs {
         conflicts_with = "share"
     )]
     isolation_level: IsolationArg,
-    /// How much is fetched ahead.
+    /// Maximum amount of data to prefetch.
     #[arg(long, value_name = "SIZE", default_value = "64MiB")]
     buffer: Size,
-    /// Say nothing when all went well.
+    /// Do not print progress or a summary.
     #[arg(long, short)]
     quiet: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// What is read of transactions, in Kafka's words.
+/// Values of `--isolation-level`, named as in Kafka's `isolation.level`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "snake_case")]
 enum IsolationArg {
     /// All records.
     ReadUncommitted,
-    /// Only those of committed transactions.
+    /// Only non-transactional records and records of committed transactions.
     ReadCommitted,
 }
 
@@ -145,7 +148,7 @@ impl ConsumeArgs {
         }
     }
 
-    /// Where a partition ends for this reader.
+    /// Returns the query for a partition's end offset at the chosen isolation level.
     fn end(&self) -> OffsetQuery {
         match self.isolation_level {
             IsolationArg::ReadUncommitted => OffsetQuery::Latest,
@@ -176,16 +179,16 @@ pub(crate) fn run(args: &ConsumeArgs) -> Result<(), CliError> {
     with_cluster(config, async |cluster: Cluster| Run::start(args, &cluster).await?.read().await)
 }
 
-/// A counter between the records on one screen would only be in the way.
+/// Progress is hidden when records go to the terminal, where the two would be interleaved.
 fn shows_progress(args: &ConsumeArgs) -> bool {
     !args.quiet && !std::io::stdout().is_terminal()
 }
 
-/// One run of the command.
+/// State of a `corelog consume` run without a group.
 struct Run<'a> {
     args: &'a ConsumeArgs,
     consumer: Consumer,
-    /// Where each partition ended when this began, for those that are not read to there.
+    /// With `--exit`: the end offset of each partition when the command started.
     ends: BTreeMap<i32, i64>,
     out: BufWriter<std::io::StdoutLock<'static>>,
     records: u64,
@@ -195,7 +198,7 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    #[expect(clippy::disallowed_methods, reason = "the throughput told to a person is real time")]
+    #[expect(clippy::disallowed_methods, reason = "reported throughput uses real time")]
     async fn start(args: &'a ConsumeArgs, cluster: &Cluster) -> Result<Self, CliError> {
         let view = cluster.topic(&args.topic).await?;
         let partitions: Vec<i32> = if args.partition.is_empty() {
@@ -218,7 +221,7 @@ impl<'a> Run<'a> {
             let seek = match (args.since, args.offset()) {
                 (Some(moment), _) => Seek::Timestamp(moment.at(now_ms)),
                 (None, Start::Earliest) => Seek::Earliest,
-                // So that "the end" means the same for reading and for stopping.
+                // Use the end offset already fetched, so that the start and stop positions agree.
                 (None, Start::Latest) if args.exit => Seek::Offset(end),
                 (None, Start::Latest) => Seek::Latest,
                 (None, Start::Offset(offset)) => Seek::Offset(offset),
@@ -232,7 +235,7 @@ impl<'a> Run<'a> {
                 ends.insert(partition, end);
             }
         }
-        // All at once, so that the first fetch asks for all of them.
+        // Assign the partitions together, so that the first fetch covers all of them.
         for (partition, seek) in seeks {
             consumer.assign(&args.topic, partition, seek).await?;
         }
@@ -286,7 +289,8 @@ impl<'a> Run<'a> {
             let field = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len) as u64;
             self.bytes += field(record.key) + field(record.value);
         }
-        // A reader in a pipe shall see a record when it comes, not when the buffer is full.
+        // When following the topic, flush so that a downstream process receives records
+        // immediately.
         if self.ends.is_empty() {
             self.out.flush().map_err(CliError::Stdout)?;
         }
@@ -294,7 +298,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Whether everything that was asked for has been written.
+    /// Returns whether the `--count` or `--exit` condition is met.
     fn is_done(&mut self) -> bool {
         if self.args.count.is_some_and(|count| self.records >= count) {
             return true;

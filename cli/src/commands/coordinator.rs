@@ -1,4 +1,4 @@
-//! `corelog coordinator`: one of the few processes that decide for a cluster.
+//! `corelog coordinator`: runs one node of the Raft quorum that manages the cluster metadata.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -20,30 +20,30 @@ use crate::support::ordinal::ordinal;
 use crate::support::serve::io_of;
 use crate::support::settings::in_one_line;
 
-/// `coordinator`.
+/// Arguments of `corelog coordinator`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-One, three or five of them form a quorum; it decides as long as more than half of them run. A new cluster
-begins once all that --quorum names have been started. Each prints one line that begins with 'ready' once it
+One, three or five coordinators form a quorum, which is available while a majority is running. A new cluster
+forms once all coordinators in --quorum have started. Each prints a line starting with 'ready' once it
 listens, logs to standard error, and stops cleanly on Ctrl-C.
 
 Examples:
   corelog coordinator --id 1 --dir /data/c1 --listen 0.0.0.0:9292 --quorum 1@c1:9292,2@c2:9292,3@c3:9292
 
-The file of --config is TOML: io (as --io), session-ms (2000), reconnect-ms (500), balance-ms (30000), partitions-max,
-any-file-system; [defaults] holds Kafka's broker settings that count where the cluster has none, such as
+The --config file is TOML: io (as --io), session-ms (2000), reconnect-ms (500), balance-ms (30000), partitions-max,
+any-file-system; [defaults] holds Kafka's broker settings that apply unless set for the cluster, such as
 \"num.partitions\" = 6.")]
 pub(crate) struct CoordinatorArgs {
-    /// Its number in the quorum, or a name that ends in it: coordinator-2.
+    /// Coordinator id, or a name that ends in the id, such as coordinator-2.
     #[arg(long, value_name = "N", value_parser = ordinal::<u32>)]
     id: u32,
-    /// Where it keeps the metadata, created if it is not there.
+    /// Directory for the metadata log; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Where brokers and other coordinators connect.
+    /// Address to listen on for brokers and other coordinators.
     #[arg(long, value_name = "HOST:PORT")]
     listen: String,
-    /// All coordinators, this one included, as the others reach them.
+    /// Ids and advertised addresses of all coordinators, including this one.
     #[arg(long, value_name = "N@HOST:PORT,...")]
     quorum: String,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
@@ -54,7 +54,7 @@ pub(crate) struct CoordinatorArgs {
     config: Option<PathBuf>,
 }
 
-/// The file behind `--config`.
+/// The contents of the `--config` file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct FileConfig {
@@ -68,7 +68,7 @@ struct FileConfig {
     defaults: BTreeMap<String, toml::Value>,
 }
 
-/// Runs the coordinator until it is told to stop.
+/// Runs the coordinator until it receives a stop signal.
 pub(crate) fn run(args: &CoordinatorArgs) -> Result<(), CliError> {
     crate::support::logs::to_stderr("info");
     let file = args.config.as_deref().map(read_file).transpose()?.unwrap_or_default();
@@ -90,7 +90,7 @@ fn config(args: &CoordinatorArgs, file: FileConfig) -> Result<CoordinatorConfig,
         CliError::Usage(format!("{:?} is not a HOST:PORT address: {reason}", args.listen))
     };
     let found = args.listen.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
-    let listen = found.into_iter().next().ok_or_else(|| wrong("the name has no address"))?;
+    let listen = found.into_iter().next().ok_or_else(|| wrong("the host name did not resolve"))?;
     let mut config = CoordinatorConfig::new(args.id, &args.dir, listen, quorum);
     let time = |millis: Option<u64>, default| millis.map_or(default, Duration::from_millis);
     config.io = args.io.map_or_else(|| io_of(file.io.as_deref()), |io| Ok(Some(io)))?;

@@ -1,4 +1,4 @@
-//! `corelog dev`: a cluster of one machine, which others can join.
+//! `corelog dev`: runs a coordinator and a broker in one process. Other nodes can join later.
 
 use std::net::SocketAddr;
 
@@ -12,17 +12,17 @@ use security::nodes::Node;
 use crate::support::error::CliError;
 use crate::support::serve::{self, ServeArgs, socket_addr};
 
-/// The number of the broker, and of the coordinator beside it.
+/// The id of both the broker and its embedded coordinator.
 const NUMBER: u32 = 1;
 
-/// `dev`.
+/// Arguments of `corelog dev`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It prints one line that begins with 'ready' once it serves, logs to standard error, and stops cleanly on
+The process prints a line starting with 'ready' once it is serving, logs to standard error, and stops cleanly on
 Ctrl-C. Records are on disk before they are acknowledged, as with 'corelog broker'.
 
-It is a coordinator and a broker in one process. More of both can join while clients go on: give --coordinator
-an address that they reach, and see 'From one broker to a cluster' in docs/operations.md.
+It runs a coordinator and a broker. More of both can join without interrupting clients: set --coordinator to
+an address that they can reach, and see 'From one broker to a cluster' in docs/operations.md.
 
 Examples:
   corelog dev
@@ -30,22 +30,23 @@ Examples:
   corelog dev --kafka 0.0.0.0:9092 --advertise broker.example.com:9092
   corelog dev --config corelog.toml
 
-The file of --config is TOML with the same names as the flags; [defaults] holds Kafka's broker settings,
+The --config file is TOML with keys named like the flags; [defaults] holds Kafka's broker settings,
 such as \"log.retention.hours\" = 72, and [limits] caps what clients may use.")]
 pub(crate) struct DevArgs {
-    /// Where coordinators and brokers that join connect [default: 127.0.0.1 and any free port].
+    /// Listen address of the embedded coordinator, for nodes that join [default: 127.0.0.1 and any
+    /// free port].
     #[arg(long, value_name = "HOST:PORT")]
     coordinator: Option<String>,
     #[command(flatten)]
     serve: ServeArgs,
 }
 
-/// Runs both until they are told to stop.
+/// Runs the coordinator and the broker until the process receives a stop signal.
 pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     crate::support::logs::to_stderr("info");
     let file = args.serve.file()?;
     let named = args.coordinator.clone().or_else(|| file.coordinator.clone());
-    let id = i32::try_from(NUMBER).ok().and_then(BrokerId::new).expect("1 is a broker's number");
+    let id = i32::try_from(NUMBER).ok().and_then(BrokerId::new).expect("1 is a valid broker id");
     let membership = Membership { coordinators: Vec::new(), has_companion: true, members: None };
     let mut config = serve::merge(&args.serve, file, id, membership)?;
     let companion = coordinator_of(&config, named.as_deref())?;
@@ -53,12 +54,12 @@ pub(crate) fn run(args: &DevArgs) -> Result<(), CliError> {
     config.membership.coordinators = vec![reachable(companion.address).to_string()];
     config.cluster_id.get_or_insert_with(|| companion.cluster_id.clone());
     let served = serve::run(config);
-    // The broker needs it to the end.
+    // Stop the coordinator last: the broker needs it during shutdown.
     let stopped = companion.stop().map_err(CliError::Coordinator);
     served.and(stopped)
 }
 
-/// What the coordinator is told that stands beside this broker.
+/// Derives the embedded coordinator's configuration from the broker's.
 fn coordinator_of(
     config: &BrokerConfig,
     named: Option<&str>,
@@ -67,7 +68,7 @@ fn coordinator_of(
     let known = coordinator::known_quorum(&dir).map_err(CliError::Coordinator)?;
     if named.is_none() && known.len() > 1 {
         return Err(CliError::Usage(format!(
-            "--coordinator is missing: others belong to the quorum ({known}) and must reach this one"
+            "--coordinator is missing: the quorum ({known}) has other coordinators, which need a fixed address for this one"
         )));
     }
     let named = named.unwrap_or("127.0.0.1:0");
@@ -77,11 +78,12 @@ fn coordinator_of(
         (Some((host, _)), true) => format!("{host}:{}", listen.port()),
         (None, true) => {
             return Err(CliError::Usage(format!(
-                "--coordinator {named}: others need an address that they can connect to. Name one, or set --advertise"
+                "--coordinator {named}: other nodes cannot connect to a wildcard address; use a specific address or set --advertise"
             )));
         }
     };
-    // The broker refuses and tells the same, but a coordinator must not begin with settings that cannot be.
+    // The broker runs the same validation later, but the coordinator must not start with invalid
+    // settings.
     let settings = at_start(&config.kafka_settings, Role::Both).map_err(CliError::Usage)?.settings;
     let mut coordinator =
         CoordinatorConfig::new(NUMBER, &dir, listen, Quorum::alone(NUMBER, address));
@@ -102,7 +104,7 @@ fn coordinator_of(
     Ok(coordinator)
 }
 
-/// Where this process connects to what listens on all addresses.
+/// Replaces a wildcard listen address with the loopback address.
 fn reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {

@@ -1,4 +1,4 @@
-//! `corelog doctor`: what is slow or missing on this machine, and what to do about it, a line each.
+//! `corelog doctor`: checks the machine for problems and prints one finding per line, with advice.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -12,32 +12,32 @@ use crate::support::print::{new_table, say};
 mod disk;
 mod machine;
 
-/// `doctor`.
+/// Arguments of `corelog doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Run it as the user, and in the container, that the broker will have. It writes 8 MiB to the directory to see how long the
-disk takes, and removes them again. The exit code is 0 unless something is missing without which a broker does not start.
+Run it as the same user and in the same container as the broker. It writes a temporary 8 MiB file to the directory to
+measure disk latency. The exit code is 0 unless a problem would prevent a broker from starting.
 
 Examples:
   corelog doctor --dir /var/lib/corelog
   corelog doctor --json | jq 'select(.state != \"ok\")'")]
 pub(crate) struct DoctorArgs {
-    /// The data directory, or where it will be.
+    /// The data directory; it need not exist yet.
     #[arg(long, value_name = "DIR", default_value = "./corelog-data")]
     dir: PathBuf,
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
 }
 
-/// How something is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
-    /// As it should be.
+    /// No problem.
     Ok,
-    /// A broker runs, but worse than it could.
+    /// A broker runs, but with reduced performance or safety.
     Slow,
-    /// A broker does not start.
+    /// A requirement is not met, so a broker cannot start.
     Missing,
 }
 
@@ -56,9 +56,9 @@ impl State {
 struct Finding {
     what: &'static str,
     state: State,
-    /// What is there.
+    /// The observed value.
     found: String,
-    /// What to do; empty if that is nothing.
+    /// The recommended action; empty if none is needed.
     advice: String,
 }
 
@@ -76,9 +76,9 @@ impl Finding {
     }
 }
 
-/// Looks at everything and writes the report to `out`.
+/// Runs all checks and writes the report to `out`.
 pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, CliError> {
-    // What the parts of a broker would log is in the report.
+    // The report already covers the warnings that the runtime would log.
     crate::support::logs::to_stderr("off");
     let mut findings = machine::look();
     findings.extend(disk::look(&args.dir));
@@ -90,7 +90,7 @@ pub(crate) fn run(args: &DoctorArgs, out: &mut dyn Write) -> Result<ExitCode, Cl
             say(out, &line.to_string())?;
         }
     } else {
-        let mut table = new_table(&["", "WHAT", "FOUND", "DO"]);
+        let mut table = new_table(&["", "CHECK", "FOUND", "ADVICE"]);
         for Finding { what, state, found, advice } in &findings {
             table.add_row([state.name(), what, found, advice]);
         }

@@ -1,4 +1,4 @@
-//! `corelog group`: list, describe, alter, reset, delete.
+//! `corelog group`: lists, describes, alters, resets and deletes groups.
 
 mod share;
 
@@ -20,7 +20,7 @@ use crate::support::reach::{cluster_config, with_cluster};
 use crate::support::start::Start;
 use crate::support::unread::{self, Oldest, human_span};
 
-/// What to do with groups, whether they share partitions or, as share groups do, records.
+/// Subcommands of `corelog group`, for consumer groups and share groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// List groups.
@@ -29,23 +29,24 @@ Examples:
   corelog group list
   corelog group list --json | jq -r .group")]
     List(ListArgs),
-    /// Show a group's members, and for each partition how far it has read, how much is left, how old the
-    /// oldest unread record is, and how much longer retention keeps it. Of a share group also what its
-    /// members have in flight, for how long, and where its dead letters are.
+    /// Show a group's members and, per partition, its offset, its lag, the age of the oldest unread
+    /// record and when that record expires. For a share group, also show in-flight records, lock
+    /// ages and the dead-letter topic.
     #[command(after_help = "\
 Examples:
   corelog group describe billing
   corelog group describe billing --all
   corelog group describe billing --json")]
     Describe(DescribeArgs),
-    /// Change a group's settings, before its first member joins or while members work.
+    /// Change a group's settings. Works both before the first member joins and while the group is
+    /// active.
     #[command(after_help = "\
 Examples:
   corelog group alter workers --set share.auto.offset.reset=earliest
   corelog group alter workers --set errors.deadletterqueue.topic.name=dlq.jobs
   corelog group alter workers --set share.ordering=key --reset share.delivery.count.limit")]
     Alter(AlterArgs),
-    /// Set how far a group has read. Its members must have stopped.
+    /// Reset a group's offsets. The group must have no active members.
     #[command(after_help = "\
 Examples:
   corelog group reset billing --topic orders --to earliest
@@ -53,84 +54,84 @@ Examples:
   corelog group reset billing --topic orders --to -100 --dry-run
   corelog group reset billing --topic orders --since 2h")]
     Reset(ResetArgs),
-    /// Forget groups and how far they have read. Their members must have stopped.
+    /// Delete groups and their offsets. The groups must have no active members.
     #[command(after_help = "\
 Examples:
   corelog group delete billing")]
     Delete(DeleteArgs),
 }
 
-/// `group list`.
+/// Arguments of `corelog group list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `group describe`.
+/// Arguments of `corelog group describe`.
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {
-    /// The groups' names.
+    /// Group ids.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Show every setting, not only those that the group sets itself.
+    /// Show all settings, including defaults.
     #[arg(long)]
     all: bool,
-    /// One JSON object per group and line.
+    /// Print one line of JSON per group.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `group alter`.
+/// Arguments of `corelog group alter`.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub(crate) struct AlterArgs {
-    /// The group's name.
+    /// Group id.
     name: String,
-    /// Set a setting by Kafka's name; may be given more than once.
+    /// Set a group setting, using Kafka's name for it; may be given more than once.
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value, group = "change")]
     settings: Vec<(String, String)>,
-    /// Give a setting its default back; may be given more than once.
+    /// Reset a setting to its default; may be given more than once.
     #[arg(long, value_name = "KEY", group = "change")]
     reset: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `group reset`.
+/// Arguments of `corelog group reset`.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("where").required(true))]
 pub(crate) struct ResetArgs {
-    /// The group's name.
+    /// Group id.
     name: String,
-    /// The topic.
+    /// Topic whose offsets are reset.
     #[arg(long, short, value_name = "NAME")]
     topic: String,
     /// Only this partition; may be given more than once [default: all].
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
-    /// Read on from here: earliest, latest, an offset, or -N for the last N of each partition.
+    /// New offset: earliest, latest, a number, or -N for the last N records of each partition.
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, group = "where")]
     to: Option<Start>,
-    /// Read on from the first record of this time: 2026-03-01T12:00:00Z, or how long ago (15m).
+    /// Reset to the first record at or after this time: 2026-03-01T12:00:00Z, or an age (15m).
     #[arg(long, value_name = "TIME", group = "where")]
     since: Option<Moment>,
-    /// Only say what would be set.
+    /// Only show the new offsets.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `group delete`.
+/// Arguments of `corelog group delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
-    /// The groups' names.
+    /// Group ids.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
@@ -149,7 +150,7 @@ impl GroupCommand {
     }
 }
 
-/// Runs the command and writes what it says to `out`.
+/// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: GroupCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| match command {
@@ -175,45 +176,45 @@ async fn list(cluster: &Cluster, args: &ListArgs, out: &mut dyn Write) -> Result
         }
         return Ok(());
     }
-    let mut table = new_table(&["GROUP", "STATE", "KIND", "TYPE"]);
+    let mut table = new_table(&["GROUP", "STATE", "PROTOCOL TYPE", "TYPE"]);
     for group in groups {
         table.add_row([group.id, group.state, group.protocol_type, group.kind]);
     }
     say(out, &table.trim_fmt())
 }
 
-/// One partition of a group.
+/// A consumer group's progress in one partition.
 struct Progress {
     topic: String,
     partition: i32,
-    /// The next offset to read; none if nothing was committed.
+    /// The committed offset, or `None` if the group has not committed one.
     committed: Option<i64>,
-    /// The oldest offset that is still there.
+    /// The log start offset.
     start: Option<i64>,
     end: Option<i64>,
-    /// The member that reads it.
+    /// Id of the member that the partition is assigned to.
     member: Option<String>,
     oldest: Oldest,
 }
 
 impl Progress {
-    /// Records that are left to read.
+    /// Returns the number of records between the committed offset and the end offset.
     fn lag(&self) -> Option<i64> {
         Some((self.end? - self.committed?).max(0))
     }
 
-    /// Records that were deleted before the group read them.
+    /// Returns the number of records that were deleted before the group read them.
     fn deleted(&self) -> i64 {
         self.start.zip(self.committed).map_or(0, |(start, committed)| (start - committed).max(0))
     }
 
-    /// Where reading goes on, if anything is left to read.
+    /// Returns the offset of the oldest unread record, if there is one.
     fn unread_from(&self) -> Option<i64> {
         let from = self.committed?.max(self.start?);
         (from < self.end?).then_some(from)
     }
 
-    /// How old the oldest unread record is, in milliseconds; 0 if everything is read.
+    /// Returns the age of the oldest unread record in milliseconds, or 0 if there is no lag.
     fn behind_ms(&self, now_ms: i64) -> Option<i64> {
         let is_read = || (self.lag()? == 0).then_some(0);
         self.oldest.age_ms(now_ms).or_else(is_read)
@@ -248,10 +249,10 @@ async fn describe(
     Ok(())
 }
 
-/// The settings that a group has set itself, or all of them.
+/// Fetches the group's own settings, or with `all` also the defaults.
 async fn settings(admin: &Admin, group: &str, all: bool) -> Result<Vec<ConfigEntry>, CliError> {
     let mut configs = match admin.describe_group_configs(group).await {
-        // Whoever may describe the group need not see its settings.
+        // DESCRIBE on a group does not imply DESCRIBE_CONFIGS.
         Err(ClientError::Refused { .. }) if !all => Vec::new(),
         configs => configs?,
     };
@@ -271,7 +272,7 @@ async fn alter(cluster: &Cluster, args: AlterArgs, out: &mut dyn Write) -> Resul
     }
 }
 
-/// Every partition that the group has read, or that a member holds.
+/// Collects the offsets of every partition that has a committed offset or is assigned to a member.
 async fn progress(admin: &Admin, view: &GroupView, offsets: &[GroupOffset]) -> Vec<Progress> {
     let mut all: BTreeMap<(String, i32), (Option<i64>, Option<String>)> = BTreeMap::new();
     for offset in offsets {
@@ -285,7 +286,7 @@ async fn progress(admin: &Admin, view: &GroupView, offsets: &[GroupOffset]) -> V
     }
     let mut found = Vec::with_capacity(all.len());
     for ((topic, partition), (committed, member)) in all {
-        // A topic that is gone has no end to tell, and is listed all the same.
+        // A deleted topic has no start or end offset, but is still listed.
         let ask = async |query| {
             let found = admin.list_offset(&topic, partition, query).await;
             found.ok().and_then(|found| found.offset)
@@ -297,7 +298,7 @@ async fn progress(admin: &Admin, view: &GroupView, offsets: &[GroupOffset]) -> V
     found
 }
 
-/// Finds out how old what is unread is, and how long it is kept.
+/// Fills in the age and expiry of each partition's oldest unread record.
 async fn look_at_unread(
     cluster: &Cluster,
     admin: &Admin,
@@ -356,7 +357,7 @@ fn members_json(view: &GroupView) -> Vec<serde_json::Value> {
     members.collect()
 }
 
-/// The members in a table; nothing if there are none.
+/// Formats the members as a table. Returns an empty string if there are none.
 fn members_text(view: &GroupView) -> String {
     if view.members.is_empty() {
         return String::new();
@@ -373,7 +374,7 @@ fn members_text(view: &GroupView) -> String {
     format!("\n{}", table.trim_fmt())
 }
 
-/// How far the group is behind in time: the partition that is most.
+/// Returns the largest time lag of any partition, in milliseconds.
 fn longest_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
     progress.iter().filter_map(|one| one.behind_ms(now_ms)).max()
 }
@@ -401,8 +402,8 @@ fn describe_text(view: &GroupView, progress: &[Progress], now_ms: i64) -> String
             "COMMITTED",
             "END",
             "LAG",
-            "BEHIND",
-            "KEPT FOR",
+            "TIME LAG",
+            "EXPIRES IN",
             "MEMBER",
         ]);
         for one in progress {
@@ -451,7 +452,7 @@ async fn reset(cluster: &Cluster, args: &ResetArgs, out: &mut dyn Write) -> Resu
         offsets.push(GroupOffset { topic: args.topic.clone(), partition, offset });
     }
     if !args.dry_run {
-        // A group that is not there yet is made, as one that shares partitions.
+        // A group that does not exist yet is created as a consumer group.
         let kind = admin.describe_group(&args.name).await.map(|view| view.kind);
         if kind == Ok(GroupKind::Share) {
             admin.set_share_offsets(&args.name, &offsets).await?;
@@ -463,8 +464,8 @@ async fn reset(cluster: &Cluster, args: &ResetArgs, out: &mut dyn Write) -> Resu
     for one in &offsets {
         table.add_row([one.topic.clone(), one.partition.to_string(), one.offset.to_string()]);
     }
-    let done = if args.dry_run { "would read on at" } else { "reads on at" };
-    say(out, &format!("group {} {done}\n{}", args.name, table.trim_fmt()))
+    let done = if args.dry_run { "proposed offsets" } else { "new offsets" };
+    say(out, &format!("{done} of group {}\n{}", args.name, table.trim_fmt()))
 }
 
 async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Result<(), CliError> {

@@ -1,4 +1,5 @@
-//! `corelog health`: asks a broker how it is, for containers that have neither a shell nor curl.
+//! `corelog health`: queries a broker's health endpoint, for containers that have neither a shell
+//! nor curl.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,24 +11,24 @@ use crate::support::error::CliError;
 use crate::support::print::say;
 use crate::support::serve::socket_addr;
 
-/// How long the broker may take for each step.
+/// Timeout for connecting and for each read.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// More than any answer has.
+/// Upper bound on the size of the HTTP response.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
-/// `health`.
+/// Arguments of `corelog health`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It prints what the broker says, and exits with 0 only if the answer is yes.
+Prints the broker's response. The exit code is 0 only if the check passes.
 
 Examples:
   corelog health
   corelog health live --admin 127.0.0.1:9644")]
 pub(crate) struct HealthArgs {
-    /// What to ask.
+    /// Which check to run.
     #[arg(value_enum, default_value = "ready")]
     question: Question,
-    /// Where the broker serves metrics and health.
+    /// Address of the broker's admin listener, which serves metrics and health checks.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
     admin: String,
 }
@@ -40,7 +41,7 @@ enum Question {
     Ready,
 }
 
-/// Asks, and writes the answer to `out`.
+/// Runs the health check and writes the response body to `out`.
 pub(crate) fn run(args: &HealthArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let path = match args.question {
         Question::Live => "/health/live",
@@ -55,7 +56,7 @@ pub(crate) fn run(args: &HealthArgs, out: &mut dyn Write) -> Result<(), CliError
     say(out, body.trim())
 }
 
-/// One request on a connection of its own.
+/// Sends one HTTP GET request on a new connection and returns the raw response.
 fn get(address: SocketAddr, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
     stream.set_read_timeout(Some(PATIENCE))?;

@@ -1,4 +1,4 @@
-//! `corelog log`: looks into a data directory while no broker uses it.
+//! `corelog log`: inspects a data directory that no broker is using.
 
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
@@ -11,18 +11,18 @@ use crate::support::size::human_bytes;
 use crate::verify::dump::{Detail, dump};
 use crate::verify::{self, Report};
 
-/// The directory was read and contradicts its format.
+/// Exit code: the directory violates the on-disk format.
 const FINDINGS: u8 = 1;
-/// The directory could not be read.
+/// Exit code: the directory could not be read.
 const CANNOT_CHECK: u8 = 2;
 
-/// What to do with a data directory.
+/// Subcommands of `corelog log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Check a data directory against the description of its format.
+    /// Check a data directory against the on-disk format specification.
     #[command(after_help = "\
-It reads everything and changes nothing: manifest, journal, checkpoints, segments and indexes, every
-checksum, offsets and epochs. It shares no code with the broker's recovery.
+Checks the manifest, journal, checkpoints, segments and indexes without modifying them, including all
+checksums, offsets and epochs. The check shares no code with the broker's recovery.
 
 Exit code: 0 nothing found, 1 findings, 2 the directory could not be read.
 
@@ -30,7 +30,7 @@ Examples:
   corelog log verify ./corelog-data
   corelog log verify ./corelog-data --json")]
     Verify(VerifyArgs),
-    /// Show what a file of a data directory holds.
+    /// Print the contents of a file in a data directory.
     #[command(after_help = "\
 Examples:
   corelog log dump ./corelog-data/shards/0/ring-0                  journal groups
@@ -39,22 +39,22 @@ Examples:
     Dump(DumpArgs),
 }
 
-/// `log verify`.
+/// Arguments of `corelog log verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     /// The data directory.
     dir: PathBuf,
-    /// One JSON object per finding and a summary.
+    /// Print one JSON object per finding, then a summary.
     #[arg(long)]
     json: bool,
 }
 
-/// `log dump`.
+/// Arguments of `corelog log dump`.
 #[derive(Debug, Args)]
 pub(crate) struct DumpArgs {
     /// A file of a data directory: manifest, superblock, checkpoint, ring, segment or index.
     path: PathBuf,
-    /// Show the records of batches, too.
+    /// Also print the records in each batch.
     #[arg(long)]
     records: bool,
 }

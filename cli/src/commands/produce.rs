@@ -1,4 +1,4 @@
-//! `corelog produce`: standard input becomes records.
+//! `corelog produce`: writes records from standard input to a topic.
 
 use std::collections::VecDeque;
 use std::io::{IsTerminal, Read};
@@ -20,13 +20,13 @@ use crate::support::progress::Progress;
 use crate::support::reach::{cluster_config, with_cluster, with_cluster_until_stopped};
 use crate::support::size::{Size, duration};
 
-/// How much standard input is asked for at once.
+/// Size of each read from standard input.
 const READ_BYTES: usize = 256 << 10;
 
-/// Receipts that are kept until their records are delivered.
+/// Maximum number of receipts for undelivered records before the command waits.
 const RECEIPTS_MAX: usize = 1 << 20;
 
-/// `produce`.
+/// Arguments of `corelog produce`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
@@ -37,64 +37,65 @@ Examples:
   corelog produce orders --header source=cli --partition 3 --protocol native
 
 Transactions:
-  With --transactional-id all records count, or none: those who read with --isolation-level read_committed
-  see them once the last one was delivered. Whatever goes wrong aborts the transaction. Somebody else who
-  begins with the same id ends this command. One transaction must be done within --transaction-timeout.
+  With --transactional-id the records are written atomically: consumers with --isolation-level read_committed
+  see them once the transaction commits. Any error aborts the transaction. Another producer that starts
+  with the same id fences this command. Each transaction must finish within --transaction-timeout.
 
   corelog produce orders --transactional-id import < records.txt
   corelog produce orders --transactional-id import --transaction-records 1000 < endless")]
 pub(crate) struct ProduceArgs {
-    /// The topic; the broker creates it if it may.
+    /// Topic to write to; created by the broker if auto-creation is enabled.
     topic: String,
-    /// Each line is KEY, this separator, VALUE; \\t and \\n stand for tab and newline.
+    /// Split each line into key and value at this separator; \\t and \n stand for tab and newline.
     #[arg(long, short, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
-    /// A key for every record that has none.
+    /// Key for records that have none.
     #[arg(long, value_name = "TEXT", conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header for every record; may be given more than once.
+    /// Add this header to every record; may be given more than once.
     #[arg(long, short = 'H', value_name = "KEY=VALUE", value_parser = key_value)]
     header: Vec<(String, String)>,
-    /// The partition [default: by key as Kafka's Java client does, or spread].
+    /// Partition to write to [default: by key hash as in Kafka's Java client; records without a key
+    /// are spread].
     #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// How records are read from standard input.
+    /// Input format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "value")]
     format: InputFormat,
-    /// Records are pieces of this size, not lines: for binary files.
+    /// Split the input into records of this size instead of lines, for binary files.
     #[arg(long, value_name = "SIZE", conflicts_with_all = ["key_separator", "format"])]
     chunk: Option<Size>,
-    /// Lines that are empty become tombstones: records without a value.
+    /// Send empty values as tombstones (null values).
     #[arg(long)]
     empty_is_null: bool,
-    /// Which copies must be on disk before a record counts as delivered.
+    /// Which replicas must have a record on disk before it is acknowledged.
     #[arg(long, value_enum, value_name = "ACKS", default_value = "all")]
     acks: AcksArg,
-    /// How batches are compressed: none, gzip, snappy, lz4 or zstd.
+    /// Compression codec: none, gzip, snappy, lz4 or zstd.
     #[arg(long, short = 'z', value_name = "CODEC", default_value = "none", value_parser = codec)]
     compression: Compression,
     /// How long a batch waits for more records.
     #[arg(long, value_name = "TIME", default_value = "5ms", value_parser = duration)]
     linger: Duration,
-    /// How large a batch may become, before compression.
+    /// Maximum batch size, before compression.
     #[arg(long, value_name = "SIZE", default_value = "128KiB")]
     batch: Size,
     /// How long to try to deliver a record.
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     timeout: Duration,
-    /// Do not number batches: retries may then write a record twice.
+    /// Disable idempotence; retries may then write a record twice.
     #[arg(long)]
     no_idempotence: bool,
-    /// Write in a transaction, in the name of this producer; see below.
+    /// Write in transactions with this transactional id; see below.
     #[arg(long, value_name = "ID", conflicts_with = "no_idempotence")]
     transactional_id: Option<String>,
-    /// Commit after so many records, and go on in another transaction [default: one for all].
+    /// Commit and start a new transaction after this many records [default: a single transaction].
     #[arg(long, value_name = "COUNT", requires = "transactional_id")]
     transaction_records: Option<NonZeroU64>,
     /// How long a transaction may be open before the broker aborts it.
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration)]
     transaction_timeout: Duration,
-    /// Say nothing when all went well.
+    /// Do not print progress or a summary.
     #[arg(long, short)]
     quiet: bool,
     #[command(flatten)]
@@ -103,13 +104,13 @@ pub(crate) struct ProduceArgs {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum AcksArg {
-    /// None: losses go unnoticed.
+    /// No acknowledgement: losses go unnoticed.
     #[value(name = "0", alias = "none")]
     None,
-    /// The leader's.
+    /// Only the leader.
     #[value(name = "1", alias = "leader")]
     Leader,
-    /// Every replica in sync.
+    /// All in-sync replicas.
     #[value(name = "all", alias = "-1")]
     All,
 }
@@ -133,7 +134,7 @@ impl ProduceArgs {
             compression: self.compression,
             linger: self.linger,
             batch_bytes: bytes(self.batch),
-            // A record of exactly the chunk's size needs room for its batch's header, too.
+            // Allow for the batch header on top of a record of the full chunk size.
             record_bytes_max: defaults.record_bytes_max.max(chunk.saturating_add(1 << 10)),
             delivery_timeout: self.timeout,
             transactional_id: self.transactional_id.clone(),
@@ -150,7 +151,8 @@ pub(crate) fn run(args: &ProduceArgs) -> Result<(), CliError> {
     }
     let config = cluster_config(&args.cluster)?;
     if args.transactional_id.is_some() {
-        // Who is told to stop aborts what is open first: it would hold up readers until its timeout.
+        // On a stop signal, abort the open transaction first. Otherwise it would block
+        // `read_committed` consumers until it times out.
         let args = args.clone();
         return with_cluster_until_stopped(config, move |cluster| write(args.clone(), cluster));
     }
@@ -167,7 +169,7 @@ async fn write(args: ProduceArgs, cluster: Cluster) -> Result<(), CliError> {
             && matches!(**error, CliError::Interrupted)
         {
             written.unwrap_or_else(|error| eprintln!("corelog: {error}"));
-            // The thread that reads standard input would hold the process for as long as nobody types.
+            // The thread that reads standard input may be blocked and would prevent a normal exit.
             std::process::exit(1);
         }
         written?;
@@ -181,19 +183,19 @@ async fn write(args: ProduceArgs, cluster: Cluster) -> Result<(), CliError> {
     Ok(())
 }
 
-/// One run of the command.
+/// State of a `corelog produce` run.
 struct Run<'a> {
     args: &'a ProduceArgs,
     cluster: &'a Cluster,
     producer: &'a Producer,
     receipts: VecDeque<Receipt>,
-    /// Records accepted.
+    /// Number of records handed to the producer.
     sent: u64,
-    /// Records delivered, or committed if they are written in transactions.
+    /// Number of records acknowledged or, with transactions, committed.
     delivered: u64,
     /// Whether a transaction is open.
     is_open: bool,
-    /// Whether its commit was asked for.
+    /// Whether a commit of the open transaction has been started.
     is_committing: bool,
     bytes: u64,
     started: Instant,
@@ -201,9 +203,9 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    #[expect(clippy::disallowed_methods, reason = "the throughput told to a person is real time")]
+    #[expect(clippy::disallowed_methods, reason = "reported throughput uses real time")]
     fn new(args: &'a ProduceArgs, cluster: &'a Cluster, producer: &'a Producer) -> Self {
-        // Somebody who types needs no counter between the lines.
+        // Hide progress when the input is typed at a terminal.
         let shown = !args.quiet && !std::io::stdin().is_terminal();
         Self {
             args,
@@ -220,7 +222,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Begins at once, so that nobody else writes in this name any more, and aborts what is open when something is wrong.
+    /// Writes all input in transactions and aborts the open transaction on any error. The first
+    /// transaction begins immediately, to fence other producers with the same transactional id.
     async fn write_in_transactions(&mut self) -> Result<(), CliError> {
         let world = self.cluster.world();
         let written = async {
@@ -234,7 +237,7 @@ impl<'a> Run<'a> {
         };
         let outcome = or(written, stopped).await;
         if self.is_committing && matches!(outcome, Err(CliError::Interrupted)) {
-            // It may have come to that already.
+            // The commit may already have taken effect, so finish it instead of aborting.
             self.commit().await?;
         }
         let error = match outcome {
@@ -242,7 +245,8 @@ impl<'a> Run<'a> {
             Err(error @ CliError::Transaction(TransactionError::Uncertain(_))) => {
                 return Err(error);
             }
-            // It may have been committed, and the answer lost, before somebody else took the id.
+            // The commit may have succeeded, with its response lost, before another producer took
+            // over the id.
             Err(error @ CliError::Transaction(TransactionError::Fenced)) if self.is_committing => {
                 return Err(error);
             }
@@ -251,10 +255,10 @@ impl<'a> Run<'a> {
         let aborted = if self.is_open { self.producer.abort().await } else { Ok(()) };
         let error = match aborted {
             Ok(()) => error,
-            // Then it is the reason for everything else.
+            // Fencing is the root cause of the earlier error, so report that.
             Err(fenced @ TransactionError::Fenced) => fenced.into(),
             Err(left) => {
-                tracing::debug!(error = %left, "the transaction is left to its timeout");
+                tracing::debug!(error = %left, "abort failed; the transaction will time out");
                 error
             }
         };
@@ -286,7 +290,8 @@ impl<'a> Run<'a> {
         let mut splitter = Splitter::new(cut);
         let mut buffer = Vec::new();
         loop {
-            // Reading may block for as long as nobody types; batches go out meanwhile.
+            // Read on another thread: standard input may block indefinitely, and batches must still
+            // be sent.
             let read = self.cluster.world().blocking(move || read_some(buffer)).await;
             let read = read.map_err(|panic| CliError::Stdin(panic.into()))?;
             buffer = read.map_err(CliError::Stdin)?;
@@ -377,7 +382,7 @@ impl<'a> Run<'a> {
         let sent = self.producer.send(record).await;
         let receipt = sent.map_err(|error| CliError::Send { number, error })?;
         if is_transactional {
-            // The commit tells what became of all of them.
+            // The commit reports the outcome of all records in the transaction.
             drop(receipt);
             let is_full = |records: NonZeroU64| self.sent - self.delivered >= records.get();
             if self.args.transaction_records.is_some_and(is_full) {
@@ -392,7 +397,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Lets go of the receipts whose records are done.
+    /// Removes completed receipts from the front of the queue and returns the first delivery error.
     fn settle_done(&mut self) -> Result<(), CliError> {
         while let Some(outcome) = self.receipts.front().and_then(Receipt::outcome) {
             self.receipts.pop_front();
@@ -428,7 +433,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Reads what is there, waiting for at least one byte; empty at the end.
+/// Reads the available input, blocking for at least one byte. Returns an empty buffer at end of
+/// input.
 fn read_some(mut buffer: Vec<u8>) -> std::io::Result<Vec<u8>> {
     buffer.resize(READ_BYTES, 0);
     loop {

@@ -1,4 +1,4 @@
-//! `corelog topic`: create, list, describe, alter, delete.
+//! `corelog topic`: creates, lists, describes, alters and deletes topics.
 
 use std::io::Write;
 
@@ -13,7 +13,7 @@ use crate::support::error::CliError;
 use crate::support::print::{new_table, say};
 use crate::support::reach::{cluster_config, with_cluster};
 
-/// What to do with topics.
+/// Subcommands of `corelog topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
     /// Create a topic.
@@ -35,7 +35,7 @@ Examples:
   corelog topic describe orders
   corelog topic describe orders --all")]
     Describe(DescribeArgs),
-    /// Change a topic's settings or give it more partitions.
+    /// Change a topic's settings or add partitions.
     #[command(after_help = "\
 Examples:
   corelog topic alter orders --set retention.ms=3600000
@@ -50,82 +50,82 @@ Examples:
     Delete(DeleteArgs),
 }
 
-/// `topic create`.
+/// Arguments of `corelog topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// The topic's name: letters, digits, '.', '_' and '-'.
+    /// Topic name, made of ASCII alphanumerics, '.', '_' and '-'.
     name: String,
-    /// How many partitions [default: the broker's].
+    /// Number of partitions [default: the cluster's num.partitions].
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// How many copies of each partition [default: the broker's].
+    /// Number of replicas of each partition [default: the cluster's default.replication.factor].
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting by Kafka's name; may be given more than once.
+    /// Set a topic setting, using Kafka's name for it; may be given more than once.
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value)]
     settings: Vec<(String, String)>,
-    /// Succeed if the topic is there already.
+    /// Succeed if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `topic list`.
+/// Arguments of `corelog topic list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Show topics of the system itself, too.
+    /// Also list internal topics.
     #[arg(long)]
     internal: bool,
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `topic describe`.
+/// Arguments of `corelog topic describe`.
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {
-    /// The topics' names.
+    /// Topic names.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Show every setting, not only those that the topic sets itself.
+    /// Show all settings, including defaults.
     #[arg(long)]
     all: bool,
-    /// One JSON object per topic and line.
+    /// Print one line of JSON per topic.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `topic alter`.
+/// Arguments of `corelog topic alter`.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub(crate) struct AlterArgs {
-    /// The topic's name.
+    /// Topic name.
     name: String,
-    /// Set a setting; may be given more than once.
+    /// Set a topic setting; may be given more than once.
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = key_value, group = "change")]
     settings: Vec<(String, String)>,
-    /// Give a setting its default back; may be given more than once.
+    /// Reset a setting to its default; may be given more than once.
     #[arg(long, value_name = "KEY", group = "change")]
     reset: Vec<String>,
-    /// Grow to this many partitions. Keys then go to other partitions than before.
+    /// Increase the partition count to this number. This changes which partition a key maps to.
     #[arg(long, short, value_name = "COUNT", group = "change", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `topic delete`.
+/// Arguments of `corelog topic delete`.
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
-    /// The topics' names.
+    /// Topic names.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Succeed if a topic is not there.
+    /// Succeed if a topic does not exist.
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
@@ -144,7 +144,7 @@ impl TopicCommand {
     }
 }
 
-/// Runs the command and writes what it says to `out`.
+/// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: TopicCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let config = cluster_config(command.cluster())?;
     with_cluster(config, async |cluster: Cluster| match command {
@@ -169,7 +169,7 @@ async fn create(cluster: &Cluster, args: CreateArgs, out: &mut dyn Write) -> Res
         Err(ClientError::Refused { code: ErrorCode::TopicAlreadyExists, .. })
             if args.if_not_exists =>
         {
-            say(out, &format!("topic {} is there already", topic.name))
+            say(out, &format!("topic {} already exists", topic.name))
         }
         Err(error) => Err(error.into()),
     }
@@ -210,7 +210,7 @@ async fn describe(
         for partition in &view.partitions {
             let offset = async |query| {
                 let found = admin.list_offset(name, partition.index, query).await;
-                // A partition without a leader has no offsets to tell, and is described all the same.
+                // A partition without a leader has no offsets, but is still listed.
                 found.ok().and_then(|found| found.offset)
             };
             ends.push((offset(OffsetQuery::Earliest).await, offset(OffsetQuery::Latest).await));
@@ -299,7 +299,7 @@ async fn delete(cluster: &Cluster, args: &DeleteArgs, out: &mut dyn Write) -> Re
         match admin.delete_topic(name).await {
             Ok(()) => say(out, &format!("deleted topic {name}"))?,
             Err(ClientError::NoSuchTopic(_)) if args.if_exists => {
-                say(out, &format!("topic {name} is not there"))?;
+                say(out, &format!("topic {name} does not exist"))?;
             }
             Err(error) => return Err(error.into()),
         }

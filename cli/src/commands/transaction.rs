@@ -1,4 +1,5 @@
-//! `corelog transaction`: list, describe, abort, and find those that hang.
+//! `corelog transaction`: lists, describes and aborts transactions, and finds hanging ones
+//! (KIP-664).
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -14,7 +15,7 @@ use crate::support::reach::{cluster_config, with_cluster};
 use crate::support::size::duration;
 use crate::support::unread::human_span;
 
-/// What to do with transactions.
+/// Subcommands of `corelog transaction`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransactionCommand {
     /// List transactional ids and their states.
@@ -23,22 +24,23 @@ Examples:
   corelog transaction list
   corelog transaction list --state Ongoing --json | jq -r .id")]
     List(ListArgs),
-    /// Show the state of a transactional id, and which partitions are part of its transaction.
+    /// Show the state of a transactional id and the partitions in its transaction.
     #[command(after_help = "\
 Examples:
   corelog transaction describe billing-1
   corelog transaction describe billing-1 --json")]
     Describe(DescribeArgs),
-    /// Abort the open transaction of a transactional id. Its producer is fenced: it gets an error and must start over.
+    /// Abort the open transaction of a transactional id. This fences its producer, which must be
+    /// restarted.
     #[command(after_help = "\
 Examples:
   corelog transaction abort billing-1")]
     Abort(AbortArgs),
-    /// Find transactions that are open in a partition though no coordinator knows them. They keep readers of committed
-    /// records from going on.
+    /// Find transactions that are open in a partition but unknown to the transaction coordinator.
+    /// They block read_committed consumers.
     #[command(after_help = "\
-It takes a transaction for hanging if its producer has written nothing for longer than any transaction may be open, and
-its coordinator does not count the partition as part of it.
+A transaction is hanging if its producer has been idle for longer than the maximum transaction timeout, and
+the transaction coordinator does not list the partition as part of it.
 
 Examples:
   corelog transaction hanging
@@ -47,33 +49,34 @@ Examples:
     Hanging(HangingArgs),
 }
 
-/// `transaction list`.
+/// Arguments of `corelog transaction list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only those in this state: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit or CompleteAbort.
+    /// Only list transactions in this state: Empty, Ongoing, PrepareCommit, PrepareAbort,
+    /// CompleteCommit or CompleteAbort.
     #[arg(long, value_name = "STATE")]
     state: Option<String>,
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `transaction describe`.
+/// Arguments of `corelog transaction describe`.
 #[derive(Debug, Args)]
 pub(crate) struct DescribeArgs {
     /// The transactional ids.
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
-    /// One JSON object per id and line.
+    /// Print one line of JSON per transactional id.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `transaction abort`.
+/// Arguments of `corelog transaction abort`.
 #[derive(Debug, Args)]
 pub(crate) struct AbortArgs {
     /// The transactional ids.
@@ -83,16 +86,16 @@ pub(crate) struct AbortArgs {
     cluster: ClusterArgs,
 }
 
-/// `transaction hanging`.
+/// Arguments of `corelog transaction hanging`.
 #[derive(Debug, Args)]
 pub(crate) struct HangingArgs {
-    /// Only in this topic [default: all].
+    /// Only search this topic [default: all].
     #[arg(long, short, value_name = "NAME")]
     topic: Option<String>,
-    /// How long a transaction may be open: the brokers' transaction.max.timeout.ms.
+    /// Minimum idle time of the producer; use the brokers' transaction.max.timeout.ms.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "15m")]
     older_than: Duration,
-    /// Abort what hangs, each in its partition.
+    /// Abort each hanging transaction in its partition.
     #[arg(long)]
     abort: bool,
     #[command(flatten)]
@@ -178,7 +181,7 @@ fn describe_json(view: &TransactionView, open_ms: Option<i64>) -> serde_json::Va
 
 fn describe_text(view: &TransactionView, open_ms: Option<i64>) -> String {
     let mut text = format!(
-        "transaction {}  {}  producer {}, epoch {}  aborted after {}",
+        "transaction {}  {}  producer {}, epoch {}  timeout {}",
         view.id,
         view.state,
         view.producer_id,
@@ -204,7 +207,7 @@ async fn abort(cluster: &Cluster, args: &AbortArgs, out: &mut dyn Write) -> Resu
         admin.abort_transaction(id).await?;
         say(
             out,
-            &format!("{id} has no open transaction any more, and its producer must start over"),
+            &format!("{id} no longer has an open transaction; its producer is fenced and must be restarted"),
         )?;
     }
     Ok(())
@@ -229,9 +232,9 @@ async fn hanging(
     }
     let hanging = unknown(&admin, old).await?;
     if hanging.is_empty() {
-        return say(out, "no transaction hangs");
+        return say(out, "no hanging transactions");
     }
-    let mut table = new_table(&["TOPIC", "PARTITION", "FROM OFFSET", "PRODUCER ID", "SILENT FOR"]);
+    let mut table = new_table(&["TOPIC", "PARTITION", "START OFFSET", "PRODUCER ID", "IDLE FOR"]);
     for one in &hanging {
         if args.abort {
             admin.abort_hanging(one).await?;
@@ -248,7 +251,8 @@ async fn hanging(
     say(out, &format!("{}\n{} {done}", table.trim_fmt(), hanging.len()))
 }
 
-/// Those that are not part of what a coordinator has open.
+/// Returns the transactions in `old` whose partition is not in any transaction coordinator's open
+/// transaction.
 async fn unknown(
     admin: &Admin,
     old: Vec<OpenTransaction>,

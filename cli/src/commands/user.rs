@@ -1,4 +1,4 @@
-//! `corelog user`: who may log in.
+//! `corelog user`: manages SCRAM credentials.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -12,57 +12,57 @@ use crate::support::password::password;
 use crate::support::print::{new_table, say};
 use crate::support::reach::{cluster_config, with_cluster};
 
-/// What to do with users.
+/// Subcommands of `corelog user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Give a user a password: a new user or a new password.
+    /// Create a user, or change the password of an existing user.
     #[command(after_help = "\
-The password is hashed here; the cluster keeps what it needs to check it, for SCRAM-SHA-256, SCRAM-SHA-512 and
-PLAIN. A line break at the end of the file does not belong to it. Connections with the old password end within
+The password is hashed locally; the cluster stores only the credentials needed for SCRAM-SHA-256, SCRAM-SHA-512 and
+PLAIN. A trailing newline in the file is ignored. Connections that used the old password are closed within
 seconds.
 
 Examples:
   corelog user add alice --password-file alice.password
   head -c 24 /dev/urandom | base64 | corelog user add alice --password-file -")]
     Add(AddArgs),
-    /// List users and how they can log in.
+    /// List users and their SASL mechanisms.
     List(ListArgs),
     /// Remove a user's password. The user's connections close within seconds.
     Remove(RemoveArgs),
 }
 
-/// `user add`.
+/// Arguments of `corelog user add`.
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// The user's name.
+    /// User name.
     name: String,
-    /// The file that the password is in; `-` is standard input.
+    /// File that contains the password; `-` reads standard input.
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `user list`.
+/// Arguments of `corelog user list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// `user remove`.
+/// Arguments of `corelog user remove`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArgs {
-    /// The user's name.
+    /// User name.
     name: String,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// Runs the command and writes what it says to `out`.
+/// Runs the subcommand and writes its output to `out`.
 pub(crate) fn run(command: UserCommand, out: &mut dyn Write) -> Result<(), CliError> {
     let args = match &command {
         UserCommand::Add(args) => &args.cluster,

@@ -4,22 +4,23 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-/// How to reach the cluster; part of every command that talks to one.
+/// Connection flags shared by all commands that connect to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ClusterArgs {
-    /// Brokers to ask first, separated by commas [default: 127.0.0.1:9092, or :9192 with --protocol native].
+    /// Comma-separated bootstrap brokers [default: 127.0.0.1:9092, or :9192 with --protocol
+    /// native].
     #[arg(long, short = 'b', value_name = "HOST:PORT,...", env = "CORELOG_BOOTSTRAP")]
     pub(crate) bootstrap: Option<String>,
-    /// Which protocol to speak [default: kafka].
+    /// Wire protocol [default: kafka].
     #[arg(long, value_enum, value_name = "PROTOCOL")]
     pub(crate) protocol: Option<Protocol>,
-    /// Speak TLS with brokers whose certificates these authorities have signed; a file in PEM.
+    /// Connect with TLS and verify brokers against the CA certificates in this PEM file.
     #[arg(long, value_name = "FILE", env = "CORELOG_CA")]
     pub(crate) ca: Option<PathBuf>,
     /// Client certificate to authenticate with, a PEM file.
     #[arg(long, value_name = "FILE", requires_all = ["ca", "certificate_key"], env = "CORELOG_CERTIFICATE")]
     pub(crate) certificate: Option<PathBuf>,
-    /// The certificate's private key.
+    /// Private key of the client certificate, a PEM file.
     #[arg(
         id = "certificate_key",
         long = "certificate-key",
@@ -27,10 +28,10 @@ pub(crate) struct ClusterArgs {
         env = "CORELOG_CERTIFICATE_KEY"
     )]
     pub(crate) key: Option<PathBuf>,
-    /// Log in as this user.
+    /// Authenticate with SASL as this user.
     #[arg(long, value_name = "NAME", env = "CORELOG_USER", requires = "password")]
     pub(crate) user: Option<String>,
-    /// The file that the user's password is in.
+    /// File that contains the user's password.
     #[arg(
         id = "password",
         long = "user-password-file",
@@ -38,17 +39,18 @@ pub(crate) struct ClusterArgs {
         env = "CORELOG_USER_PASSWORD_FILE"
     )]
     pub(crate) user_password_file: Option<PathBuf>,
-    /// Read bootstrap and protocol from this TOML file; flags win over it, unknown keys are errors.
+    /// Read bootstrap and protocol from this TOML file. Flags take precedence; unknown keys are
+    /// errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CLIENT_CONFIG")]
     pub(crate) config: Option<PathBuf>,
 }
 
-/// The two protocols a broker serves.
+/// The wire protocols that a broker serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Protocol {
-    /// Kafka's own, as every Kafka client speaks it.
+    /// The Kafka protocol.
     Kafka,
-    /// Corelog's native frames.
+    /// Corelog's native protocol.
     Native,
 }

@@ -4,7 +4,7 @@ use client::{ConfigChange, ConfigEntry, ConfigSource};
 
 use crate::support::print::new_table;
 
-/// Settings in a table; nothing if there are none.
+/// Formats settings as a table. Returns an empty string if there are none.
 pub(crate) fn settings_text(configs: &[ConfigEntry]) -> String {
     if configs.is_empty() {
         return String::new();
@@ -24,21 +24,21 @@ pub(crate) fn settings_text(configs: &[ConfigEntry]) -> String {
     format!("\n{}", table.trim_fmt())
 }
 
-/// The same as an object of names and values.
+/// Formats settings as a JSON object that maps names to values.
 pub(crate) fn settings_json(configs: &[ConfigEntry]) -> serde_json::Value {
     configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect()
 }
 
-/// What `--set` and `--reset` ask for.
+/// Converts `--set` and `--reset` arguments into configuration changes.
 pub(crate) fn changes(set: Vec<(String, String)>, reset: Vec<String>) -> Vec<ConfigChange> {
     let set = set.into_iter().map(|(key, value)| ConfigChange::Set(key, value));
     set.chain(reset.into_iter().map(ConfigChange::Reset)).collect()
 }
 
-/// `KEY=VALUE`; the value may be empty and may hold more `=`.
+/// Parses `KEY=VALUE`. The value may be empty or contain `=`.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        Some(_) | None => Err("write KEY=VALUE".to_owned()),
+        Some(_) | None => Err("expected KEY=VALUE".to_owned()),
     }
 }

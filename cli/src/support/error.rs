@@ -1,68 +1,68 @@
-//! What stops a command: one clear line each.
+//! The error type of all commands. Each error is printed as one line.
 
 use std::path::PathBuf;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The settings file.
+    /// A configuration or input file is invalid.
     #[error("{}: {what}", path.display())]
     Config { path: PathBuf, what: String },
-    /// A broker did not start.
+    /// The broker failed to start.
     #[error(transparent)]
     Start(#[from] broker::StartError),
-    /// A coordinator did not start.
+    /// The coordinator failed to start or stop.
     #[error(transparent)]
     Coordinator(coordinator::StartError),
-    /// What was asked for cannot be.
+    /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),
-    /// Something has begun and did not come to its end.
+    /// An operation could not be completed.
     #[error("{0}")]
     Unfinished(String),
-    /// A broker does not answer, or not with a yes.
+    /// A health check failed or received no response.
     #[error("{0}")]
     Unwell(String),
-    /// The machine.
-    #[error("this machine cannot run it: {0}")]
+    /// The I/O runtime could not be started.
+    #[error("cannot start the I/O runtime: {0}")]
     Machine(std::io::Error),
-    /// The cluster.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] client::ClientError),
     /// A record was not delivered.
     #[error("record {number}: {error}")]
     Send { number: u64, error: client::SendError },
-    /// A transaction could not be begun or committed.
+    /// A transaction could not be started or committed.
     #[error(transparent)]
     Transaction(#[from] client::TransactionError),
-    /// The process was told to stop.
+    /// The process received a stop signal.
     #[error("interrupted")]
     Interrupted,
-    /// What was being written in a transaction does not count.
+    /// The open transaction was aborted; `committed` records had been committed before it.
     #[error("{error}; the first {committed} records are committed, and no others")]
     Aborted { committed: u64, error: Box<CliError> },
     /// Reading a topic failed.
     #[error(transparent)]
     Consume(#[from] client::ConsumeError),
-    /// A record on standard input could not be understood.
+    /// A record on standard input could not be parsed.
     #[error("record {number}: {what}")]
     Input { number: u64, what: String },
-    /// A measurement could not be made.
+    /// A benchmark failed.
     #[error(transparent)]
     Bench(#[from] ::bench::BenchError),
-    /// Standard input.
+    /// Reading standard input failed.
     #[error("standard input: {0}")]
     Stdin(std::io::Error),
-    /// Standard output.
+    /// Writing standard output failed.
     #[error("standard output: {0}")]
     Stdout(std::io::Error),
-    /// A file or directory.
+    /// An operation on a file or directory failed.
     #[error("{}: {error}", path.display())]
     File { path: PathBuf, error: std::io::Error },
 }
 
 impl CliError {
-    /// Whether the reader of our output has simply gone, as `head` does.
+    /// Returns whether the reader of standard output closed the pipe, as `head` does.
     pub(crate) fn is_broken_pipe(&self) -> bool {
         matches!(self, Self::Stdout(error) if error.kind() == std::io::ErrorKind::BrokenPipe)
     }

@@ -1,4 +1,5 @@
-//! How `corelog produce` reads records: lines with or without a key, JSON, or pieces of equal size.
+//! Input parsing for `corelog produce`: lines with or without a key, JSON objects, or fixed-size
+//! chunks.
 
 use serde_json::Value;
 
@@ -7,27 +8,27 @@ use security::base64;
 #[cfg(test)]
 mod tests;
 
-/// A line longer than this is refused rather than gathered in memory.
+/// Maximum length of an input line, which bounds memory use.
 pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Cuts what standard input gives into records.
+/// Splits the byte stream from standard input into records.
 #[derive(Debug)]
 pub(crate) struct Splitter {
     cut: Cut,
-    /// What has arrived and is not handed out.
+    /// Buffered input that has not been returned yet.
     pending: Vec<u8>,
-    /// Where the record that is not complete begins.
+    /// Index in `pending` at which the next record starts.
     start: usize,
-    /// How far the end of the record was looked for.
+    /// Index in `pending` up to which the search for a newline has advanced.
     looked: usize,
 }
 
-/// Where one record ends and the next begins.
+/// How the input is divided into records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cut {
-    /// At each newline, which belongs to no record.
+    /// One record per line, excluding the newline.
     Lines,
-    /// After so many bytes.
+    /// One record per this many bytes.
     Bytes(usize),
 }
 
@@ -36,7 +37,7 @@ impl Splitter {
         Self { cut, pending: Vec::new(), start: 0, looked: 0 }
     }
 
-    /// Takes in what was read.
+    /// Appends input to the buffer.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.pending.drain(..self.start);
         self.looked -= self.start;
@@ -44,10 +45,10 @@ impl Splitter {
         self.pending.extend_from_slice(bytes);
     }
 
-    /// The next whole record.
+    /// Returns the next complete record, if one is buffered.
     ///
     /// # Errors
-    /// A line longer than [`LINE_BYTES_MAX`].
+    /// Fails if a line is longer than [`LINE_BYTES_MAX`].
     pub(crate) fn next(&mut self) -> Result<Option<&[u8]>, String> {
         let end = match self.cut {
             Cut::Lines => {
@@ -72,7 +73,7 @@ impl Splitter {
         Ok(Some(record))
     }
 
-    /// What is left when the input has ended: a last line without a newline, or a short piece.
+    /// At end of input, returns the remainder: a last line without a newline, or a short chunk.
     pub(crate) fn rest(&mut self) -> Option<&[u8]> {
         let rest = &self.pending[self.start..];
         self.start = self.pending.len();
@@ -81,16 +82,16 @@ impl Splitter {
     }
 }
 
-/// How a record's bytes are read.
+/// How each input record is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum InputFormat {
-    /// The bytes are the value, with a separator the key and the value.
+    /// The input is the value or, with a key separator, the key and the value.
     Value,
     /// A JSON object as `corelog consume --format json` writes it.
     Json,
 }
 
-/// A record as it was read. What is `None` was not said.
+/// A parsed input record. Fields that the input did not specify are `None`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parsed {
     pub(crate) key: Option<Vec<u8>>,
@@ -106,8 +107,9 @@ pub(crate) fn split_key<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8
     Some((&line[..place], &line[place + separator.len()..]))
 }
 
-/// Reads a JSON object: `key`, `value` (text, null or `{"base64": ".."}`), `headers` (a list of `key` and `value`),
-/// `timestamp`, `partition`. `topic` and `offset` are passed over, so that what was consumed can be produced again.
+/// Parses a JSON object with the fields `key` and `value` (a string, null or `{"base64": ".."}`),
+/// `headers` (a list of `key` and `value` objects), `timestamp` and `partition`. `topic` and
+/// `offset` are ignored, so that consumed records can be produced again.
 pub(crate) fn parse_json(line: &[u8]) -> Result<Parsed, String> {
     let object: serde_json::Map<String, Value> =
         serde_json::from_slice(line).map_err(|error| format!("not a JSON object: {error}"))?;
@@ -123,7 +125,7 @@ pub(crate) fn parse_json(line: &[u8]) -> Result<Parsed, String> {
                 parsed.partition = Some(number.map_err(|_large| "partition is too large")?);
             }
             "topic" | "offset" => {}
-            unknown => return Err(format!("the field {unknown:?} is not known")),
+            unknown => return Err(format!("unknown field {unknown:?}; expected key, value, headers, timestamp or partition (omit --format json to send each line as the value)")),
         }
     }
     Ok(parsed)

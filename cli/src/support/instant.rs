@@ -1,4 +1,5 @@
-//! Points in time as people write them: `2026-03-01T12:00:00Z`, milliseconds since 1970, or how long ago.
+//! Parses points in time given as `2026-03-01T12:00:00Z`, Unix milliseconds, or an age such as
+//! `10m`.
 
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -9,17 +10,17 @@ use crate::support::size::duration;
 #[cfg(test)]
 mod tests;
 
-/// A point in time.
+/// An absolute or relative point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
-    /// Milliseconds since 1970 UTC.
+    /// Milliseconds since the Unix epoch.
     At(i64),
-    /// So many milliseconds before now.
+    /// This many milliseconds before now.
     Ago(i64),
 }
 
 impl Moment {
-    /// Milliseconds since 1970 UTC, if it is `now_ms`.
+    /// Resolves to milliseconds since the Unix epoch, given the current time `now_ms`.
     pub(crate) fn at(self, now_ms: i64) -> i64 {
         match self {
             Self::At(at) => at,
@@ -40,7 +41,7 @@ impl std::str::FromStr for Moment {
         }
         let span = duration(text).ok().and_then(|span| i64::try_from(span.as_millis()).ok());
         span.map(Self::Ago).ok_or_else(|| {
-            "write 2026-03-01T12:00:00Z, milliseconds since 1970, or how long ago: 10m, 2h, 3d"
+            "expected 2026-03-01T12:00:00Z, Unix milliseconds, or an age such as 10m, 2h, 3d"
                 .to_owned()
         })
     }

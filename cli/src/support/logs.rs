@@ -1,4 +1,4 @@
-//! Where the program's own log goes: standard error, as much as `CORELOG_LOG` asks for.
+//! Sets up logging to standard error, filtered by `CORELOG_LOG`.
 
 use std::fmt::{self, Write as _};
 use std::io::IsTerminal;
@@ -23,7 +23,7 @@ pub(crate) fn to_stderr(level: &str) {
         .with_ansi(std::io::stderr().is_terminal())
         .fmt_fields(format::debug_fn(write_field).delimited(" "))
         .try_init();
-    // A second call, as in tests, finds the first one's.
+    // A second call, as in tests, fails because a subscriber is already installed.
     drop(installed);
 }
 

@@ -1,4 +1,5 @@
-//! By what the members of a cluster know each other: `[members]` of their files, and the certificates behind it.
+//! Mutual TLS between nodes: loads the `[members]` configuration section and generates its
+//! certificates.
 
 use std::fs;
 use std::io::Write;
@@ -17,19 +18,21 @@ use security::tls::{MEMBER, Members};
 use crate::support::error::CliError;
 use crate::support::print::say;
 
-/// `cluster certificates`.
+/// Arguments of `corelog cluster certificates`.
 #[derive(Debug, Args)]
 pub(crate) struct CertificatesArgs {
-    /// The members, a certificate each: broker-1, coordinator-1, or broker-1+coordinator-1 for `corelog dev`. It is good for
-    /// these ids alone. One of any other name is good for every broker and coordinator.
+    /// Nodes to create a certificate for: broker-1, coordinator-1, or broker-1+coordinator-1 for
+    /// `corelog dev`. Each certificate is valid only for those ids. Any other name gives a
+    /// certificate that is valid for every broker and coordinator.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Where the files go. An authority that is there already signs for more members.
+    /// Output directory. If it already contains a CA, that CA signs the new certificates.
     #[arg(long, value_name = "DIR", default_value = "members")]
     dir: PathBuf,
 }
 
-/// Reads what `[members]` names for `node`; paths begin in `folder`.
+/// Loads the files named in `[members]` and checks that the certificate is valid for `node`.
+/// Relative paths are resolved against `folder`.
 pub(crate) fn load(file: &FileMembers, folder: &Path, node: Node) -> Result<Members, CliError> {
     let read = |path: &Path| {
         let path = folder.join(path);
@@ -42,7 +45,7 @@ pub(crate) fn load(file: &FileMembers, folder: &Path, node: Node) -> Result<Memb
     members.map_err(|what| CliError::Config { path, what })
 }
 
-/// The nodes that a member's name stands for; none if it is just a name.
+/// Parses a certificate name into node ids. Returns an empty list for a free-form name.
 fn nodes(name: &str) -> Result<Vec<Node>, CliError> {
     match name.split('+').map(str::parse).collect() {
         Err(_) if !name.contains('+') => Ok(Vec::new()),
@@ -50,7 +53,7 @@ fn nodes(name: &str) -> Result<Vec<Node>, CliError> {
     }
 }
 
-/// Makes certificates for members, and an authority for them if there is none.
+/// Generates a certificate and key for each name, creating the CA first if there is none.
 pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<(), CliError> {
     let (ca, ca_key) = (args.dir.join("ca.pem"), args.dir.join("ca.key"));
     let failed = |path: &Path| {
@@ -68,11 +71,12 @@ pub(crate) fn certify(args: &CertificatesArgs, out: &mut dyn Write) -> Result<()
         let signed = params.self_signed(&key).map_err(unfit)?;
         write_secret(&ca_key, &key.serialize_pem()).map_err(failed(&ca_key))?;
         fs::write(&ca, signed.pem()).map_err(failed(&ca))?;
-        say(out, &format!("{}: the authority; keep its key apart from the members", ca.display()))?;
+        say(out, &format!("{}: CA certificate; do not copy its key to the nodes", ca.display()))?;
     }
     let key = fs::read_to_string(&ca_key).map_err(failed(&ca_key))?;
     let key = KeyPair::from_pem(&key).map_err(unfit)?;
-    // Its subject is all that members' certificates take over.
+    // Node certificates take only the subject name from the CA certificate, so rebuilding that is
+    // enough.
     let mut params = CertificateParams::new([]).map_err(unfit)?;
     params.distinguished_name.push(DnType::CommonName, "Corelog members");
     let issuer = Issuer::new(params, key);
@@ -102,7 +106,7 @@ fn new_key() -> Result<KeyPair, CliError> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unfit)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 fn unfit(error: rcgen::Error) -> CliError {
     CliError::Usage(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Tells systemd that the process is ready (`Type=notify`), if it was started so: see sd_notify(3).
+//! Notifies systemd that the process is ready (`Type=notify`); see sd_notify(3).
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,7 +7,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Units that wait for this one go on now.
+/// Sends `READY=1` if `NOTIFY_SOCKET` is set, which lets dependent units start.
 pub(crate) fn ready() {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = tell(&socket) {
@@ -17,7 +17,7 @@ pub(crate) fn ready() {
 
 fn tell(socket: &OsStr) -> io::Result<()> {
     let address = match socket.as_bytes() {
-        // A name that is in no file system.
+        // A leading `@` denotes the abstract socket namespace.
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };

@@ -1,13 +1,14 @@
-//! The number of a broker or a coordinator, which may be the end of its host's name: `--id corelog-broker-2` is 2.
+//! Parses a node id, which may be the suffix of a host name: `--id corelog-broker-2` means 2.
 //!
-//! Kubernetes gives each pod of a stateful set such a name, and puts it where a command says `$(POD_NAME)`.
+//! Kubernetes names the pods of a StatefulSet this way and substitutes the name for `$(POD_NAME)`
+//! in a command.
 
 use std::str::FromStr;
 
-/// Reads a number, or a name that ends in a dash and one.
+/// Parses a number, or a name that ends in a hyphen and a number.
 pub(crate) fn ordinal<T: FromStr>(text: &str) -> Result<T, String> {
     let digits = text.rsplit('-').next().unwrap_or(text);
-    // Not "-1", which is a number that cannot be, nor "+1".
+    // Reject "-1" (a negative id, not a name) and "+1".
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('-');
     digits
         .parse()

@@ -1,4 +1,4 @@
-//! How `corelog consume` writes a record: its value, JSON, or whatever a template says.
+//! Output formats of `corelog consume`: the value, JSON, or a template.
 
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -11,20 +11,20 @@ use security::base64;
 #[cfg(test)]
 mod tests;
 
-/// How records are written.
+/// The output format for records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// The value and a newline, or with a separator the key before it.
+    /// The value and a newline, preceded by the key if a separator is set.
     Value,
-    /// The value and nothing else.
+    /// Only the value.
     Raw,
     /// One JSON object per line.
     Json,
-    /// Pieces of text and fields.
+    /// A sequence of literal text and record fields.
     Template(Vec<Piece>),
 }
 
-/// A piece of a template.
+/// One element of a template: literal text or a record field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Piece {
     Text(String),
@@ -107,7 +107,7 @@ fn escape(letter: Option<char>) -> Result<char, String> {
     }
 }
 
-/// Reads a separator in which `\t`, `\n` and the like may stand for themselves.
+/// Parses a separator, expanding escapes such as `\t`.
 pub(crate) fn separator(text: &str) -> Result<String, String> {
     let mut plain = String::new();
     let mut letters = text.chars();
@@ -186,7 +186,8 @@ fn json_of(record: &RecordView<'_>) -> Value {
     })
 }
 
-/// Text as text, other bytes as `{"base64": ".."}`: nothing is lost, and `corelog produce --format json` reads both.
+/// Encodes UTF-8 as a JSON string and other bytes as `{"base64": ".."}`. This is lossless, and
+/// `corelog produce --format json` accepts both.
 fn json_bytes(bytes: Option<&[u8]>) -> Value {
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
         None => Value::Null,

@@ -6,10 +6,10 @@ use client::Secret;
 
 use crate::support::error::CliError;
 
-/// The longest password that is read from a file.
+/// Maximum length of a password read from a file.
 const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// What a file says, without the line break at its end.
+/// Reads a password from a file, or from standard input for `-`, and strips the trailing newline.
 pub(crate) fn password(path: &Path) -> Result<Secret, CliError> {
     let text = if path == Path::new("-") {
         std::io::read_to_string(std::io::stdin()).map_err(CliError::Stdin)?
@@ -20,7 +20,7 @@ pub(crate) fn password(path: &Path) -> Result<Secret, CliError> {
     let text = text.strip_suffix('\n').unwrap_or(&text);
     let text = text.strip_suffix('\r').unwrap_or(text);
     if text.is_empty() || text.len() > PASSWORD_BYTES_MAX || text.contains(['\n', '\0']) {
-        let what = "a password is one line of up to 1024 bytes".to_owned();
+        let what = "the password must be a single non-empty line of up to 1024 bytes".to_owned();
         return Err(CliError::Config { path: path.to_owned(), what });
     }
     Ok(Secret::new(text.to_owned()))

@@ -1,4 +1,5 @@
-//! How far a long command is, on standard error and only for a person: nothing is shown when it is not a terminal.
+//! Progress display for long-running commands. Shown on standard error, and only if that is a
+//! terminal.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -7,19 +8,19 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::support::size::human_bytes;
 
-/// A line that counts.
+/// A one-line progress bar or spinner.
 pub(crate) struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
-    /// Counts records and bytes, without knowing how many there will be.
+    /// Creates a spinner that counts records and bytes, with no known total.
     pub(crate) fn records(verb: &str, shown: bool) -> Self {
         let template = format!("{{spinner}} {verb}: {{msg}}  [{{elapsed}}]");
         Self::spinner(&template, shown)
     }
 
-    /// Counts towards `total` bytes.
+    /// Creates a progress bar for `total` bytes.
     pub(crate) fn bytes(verb: &str, total: u64) -> Self {
         if !std::io::stderr().is_terminal() {
             return Self { bar: ProgressBar::hidden() };
@@ -30,7 +31,7 @@ impl Progress {
         Self { bar: ProgressBar::new(total).with_style(style) }
     }
 
-    /// Counts towards `total` steps.
+    /// Creates a progress bar for `total` steps.
     pub(crate) fn steps(verb: &str, total: u64) -> Self {
         if !std::io::stderr().is_terminal() {
             return Self { bar: ProgressBar::hidden() };
@@ -40,7 +41,7 @@ impl Progress {
         Self { bar: ProgressBar::new(total).with_style(style) }
     }
 
-    /// Shows how many steps are done.
+    /// Sets the number of completed steps.
     pub(crate) fn at(&self, done: u64) {
         self.bar.set_position(done);
     }
@@ -53,7 +54,7 @@ impl Progress {
         Self { bar: ProgressBar::new_spinner().with_style(style) }
     }
 
-    /// Shows how many records and bytes there were so far.
+    /// Sets the number of records and bytes processed so far.
     pub(crate) fn set(&self, records: u64, bytes: u64) {
         if !self.bar.is_hidden() {
             self.bar.set_message(format!("{records} records, {}", human_bytes(bytes)));
@@ -61,17 +62,17 @@ impl Progress {
         }
     }
 
-    /// Moves towards the total.
+    /// Advances the progress bar by `bytes`.
     pub(crate) fn advance(&self, bytes: u64) {
         self.bar.inc(bytes);
     }
 
-    /// Takes the line away.
+    /// Clears the progress line.
     pub(crate) fn clear(&self) {
         self.bar.finish_and_clear();
     }
 
-    /// Takes the line away and says what was done, in one line on standard error.
+    /// Clears the progress line and prints a one-line summary to standard error.
     pub(crate) fn finish(&self, verb: &str, (records, bytes): (u64, u64), took: Duration) {
         self.bar.finish_and_clear();
         let seconds = took.as_secs_f64().max(0.001);

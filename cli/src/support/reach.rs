@@ -1,4 +1,4 @@
-//! Reaches the cluster that the flags and the settings name.
+//! Connects to the cluster given by the flags and the client configuration file.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,11 +12,12 @@ use crate::support::error::CliError;
 use crate::support::password::password;
 use crate::support::settings::Settings;
 
-/// How long a broker that nobody hears of yet is waited for: it may have been started a moment ago, in the same script.
+/// How long to retry failed connection attempts. A script may have started the broker just before
+/// this command.
 const PATIENCE: Duration = Duration::from_secs(3);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Flags win over the file, the file over the defaults.
+/// Builds the client configuration. Flags override the file, which overrides the defaults.
 pub(crate) fn cluster_config(args: &ClusterArgs) -> Result<ClusterConfig, CliError> {
     let settings = Settings::read(args.config.as_deref())?;
     let protocol = args.protocol.or(settings.protocol).unwrap_or(Protocol::Kafka);
@@ -37,7 +38,7 @@ pub(crate) fn cluster_config(args: &ClusterArgs) -> Result<ClusterConfig, CliErr
     })
 }
 
-/// Whom to believe, and by what to prove oneself if a broker asks.
+/// Builds the TLS configuration from the CA file and the optional client certificate.
 fn trust(ca: &Path, args: &ClusterArgs) -> Result<Trust, CliError> {
     let read = |path: &Path| {
         std::fs::read(path).map_err(|error| CliError::File { path: path.to_owned(), error })
@@ -61,7 +62,7 @@ pub(crate) fn with_cluster<T>(
     outcome.map_err(CliError::Machine)?
 }
 
-/// The same for work that has something to do when the process is told to stop: see [`World::stopping`].
+/// Like [`with_cluster`], for work that must clean up after a stop signal; see [`World::stopping`].
 pub(crate) fn with_cluster_until_stopped<F: Future<Output = Result<(), CliError>> + 'static>(
     config: ClusterConfig,
     work: impl Fn(Cluster) -> F + Clone + Send + Sync + 'static,

@@ -1,4 +1,5 @@
-//! What the commands that run a broker have in common: their flags, the file behind `--config`, the line that says `ready`.
+//! Code shared by `corelog dev` and `corelog broker`: flags, the `--config` file and the `ready`
+//! line.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -23,43 +24,46 @@ use crate::support::size::Size;
 
 pub(crate) mod share;
 
-/// What the journal of each shard may grow to, unless it is said otherwise.
+/// Default maximum size of each shard's journal.
 const JOURNAL_BYTES: u64 = 512 << 20;
 
 /// Flags of `dev` and `broker`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServeArgs {
-    /// The data directory, created if it is not there [default: ./corelog-data].
+    /// Data directory; created if it does not exist [default: ./corelog-data].
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Where Kafka clients connect [default: 127.0.0.1:9092].
+    /// Listen address for Kafka clients [default: 127.0.0.1:9092].
     #[arg(long, value_name = "HOST:PORT")]
     kafka: Option<String>,
-    /// Where native clients connect [default: 127.0.0.1:9192].
+    /// Listen address for native clients [default: 127.0.0.1:9192].
     #[arg(long, value_name = "HOST:PORT")]
     native: Option<String>,
-    /// Where metrics and health are served [default: 127.0.0.1:9644].
+    /// Listen address for metrics and health checks [default: 127.0.0.1:9644].
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// What Kafka clients are told to connect to [default: as --kafka].
+    /// Address advertised to Kafka clients [default: same as --kafka].
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// How many cores serve [default: as many as this process may keep busy].
+    /// Number of shards, each using one core [default: the CPUs available to this process].
     #[arg(long, value_name = "COUNT")]
     shards: Option<usize>,
     /// The I/O backend [default: uring, or epoll where io_uring is forbidden].
     #[arg(long, value_name = "uring|epoll", env = "CORELOG_IO")]
     io: Option<Io>,
-    /// Memory for caches, over all shards [default: a quarter of what this process may use, at most 1GiB].
+    /// Total cache memory across all shards [default: a quarter of the available memory, at most
+    /// 1GiB].
     #[arg(long, value_name = "SIZE")]
     memory: Option<Size>,
-    /// Group commit: least time between small journal writes. Fewer IOPS and less CPU, but acknowledgements wait up to this long [default: 0].
+    /// Group commit: minimum time between small journal writes. Saves IOPS and CPU, but delays
+    /// acknowledgements by up to this long [default: 0].
     #[arg(long, value_name = "MS", env = "CORELOG_JOURNAL_INTERVAL_MS")]
     journal_interval_ms: Option<u8>,
-    /// Create this SCRAM user before any client can connect, unless it exists: the first user of a new cluster.
+    /// Create this SCRAM user, unless it exists, before accepting clients. Use it for the first
+    /// user of a new cluster.
     #[arg(long, value_name = "NAME=PASSWORD_FILE", value_parser = user_and_file)]
     add_user: Vec<(String, PathBuf)>,
-    /// Read settings from this TOML file; flags win over it, unknown keys are errors.
+    /// Read settings from this TOML file. Flags take precedence; unknown keys are errors.
     #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
 }
@@ -71,19 +75,19 @@ fn user_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
 }
 
 impl ServeArgs {
-    /// The file behind `--config`, or nothing at all if none is named.
+    /// Reads the `--config` file, or returns the defaults if none is given.
     pub(crate) fn file(&self) -> Result<FileConfig, CliError> {
         self.config.as_deref().map_or_else(|| Ok(FileConfig::default()), read_file)
     }
 }
 
-/// Runs a broker until it is told to stop.
+/// Runs a broker until it receives a stop signal.
 pub(crate) fn run(config: BrokerConfig) -> Result<(), CliError> {
     broker::run(config, announce)?;
     Ok(())
 }
 
-/// The one line that scripts wait for.
+/// Notifies systemd and prints the `ready` line that scripts wait for.
 fn announce(serving: &Serving) {
     crate::support::notify::ready();
     let mut out = std::io::stdout().lock();
@@ -109,7 +113,7 @@ fn read_file(path: &Path) -> Result<FileConfig, CliError> {
     })
 }
 
-/// Flags win over the file, the file over the defaults.
+/// Builds the broker configuration. Flags override the file, which overrides the defaults.
 pub(crate) fn merge(
     args: &ServeArgs,
     file: FileConfig,
@@ -134,7 +138,7 @@ pub(crate) fn merge(
     }
     let io = args.io.map_or_else(|| io_of(file.io.as_deref()), |io| Ok(Some(io)))?;
     let advertise = args.advertise.as_ref().or(file.advertise.as_ref());
-    // Paths in a file begin where it lies.
+    // Relative paths in the configuration file are resolved against its directory.
     let folder = args.config.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
     let listeners = file.listeners.into_iter().map(|listener| {
         let address = socket_addr(&listener.address)?;
@@ -185,13 +189,13 @@ pub(crate) fn merge(
     })
 }
 
-/// What a file says under `io`.
+/// Parses the `io` key of a configuration file.
 pub(crate) fn io_of(word: Option<&str>) -> Result<Option<Io>, CliError> {
     let io = word.map(str::parse).transpose();
     io.map_err(|error: UnknownIo| CliError::Usage(error.to_string()))
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 pub(crate) fn usage(error: ConfigError) -> CliError {
     CliError::Usage(error.to_string())
 }
@@ -200,7 +204,7 @@ pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, CliError> {
     let wrong =
         |reason: &str| CliError::Usage(format!("{text:?} is not a HOST:PORT address: {reason}"));
     let mut found = text.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
-    found.next().ok_or_else(|| wrong("the name has no address"))
+    found.next().ok_or_else(|| wrong("the host name did not resolve"))
 }
 
 #[cfg(test)]

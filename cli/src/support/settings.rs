@@ -1,5 +1,5 @@
-//! The file behind `--config` of the commands that talk to a cluster: TOML, flags win over it, and a key it does not
-//! know is an error. The file of a broker is `broker::config::FileConfig`.
+//! The TOML `--config` file of client commands. Flags take precedence, and unknown keys are errors.
+//! For the broker's file, see `broker::config::FileConfig`.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::support::error::CliError;
 #[cfg(test)]
 mod tests;
 
-/// How the tools reach a cluster.
+/// Connection settings of the command-line tools.
 ///
 /// ```toml
 /// bootstrap = "broker-1:9092,broker-2:9092"
@@ -20,14 +20,14 @@ mod tests;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Settings {
-    /// As `--bootstrap`.
+    /// Same as `--bootstrap`.
     pub(crate) bootstrap: Option<String>,
-    /// As `--protocol`.
+    /// Same as `--protocol`.
     pub(crate) protocol: Option<Protocol>,
 }
 
 impl Settings {
-    /// Reads the file, or nothing at all if none is named.
+    /// Reads the file at `path`, or returns the defaults if `path` is `None`.
     pub(crate) fn read(path: Option<&Path>) -> Result<Self, CliError> {
         let Some(path) = path else { return Ok(Self::default()) };
         let named = |what: String| CliError::Config { path: path.to_owned(), what };
@@ -40,7 +40,8 @@ impl Settings {
     }
 }
 
-/// The library's own message spans lines with a drawing; a line number and what is wrong suffice.
+/// Formats a TOML error as a line number and a message, instead of the `toml` crate's multi-line
+/// diagram.
 pub(crate) fn in_one_line(error: &toml::de::Error, text: &str) -> String {
     let what = error.message().replace('\n', " ");
     match error.span().and_then(|span| text.get(..span.start)) {

@@ -1,4 +1,4 @@
-//! Amounts of bytes and spans of time as people write them: `64MiB`, `1g`, `500ms`, `7d`.
+//! Parses and formats human-readable sizes and durations: `64MiB`, `1g`, `500ms`, `7d`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -34,10 +34,10 @@ impl FromStr for Size {
     }
 }
 
-/// Reads a span of time; a bare number means milliseconds.
+/// Parses a duration. A number without a unit means milliseconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = number_and_unit(text)
-        .ok_or_else(|| format!("{text:?} is not a duration; write for example 500ms or 10m"))?;
+        .ok_or_else(|| format!("{text:?} is not a duration; expected a value such as 500ms or 10m"))?;
     let milliseconds = match unit {
         "" | "ms" => 1,
         "s" => 1_000,
@@ -57,7 +57,7 @@ fn number_and_unit(text: &str) -> Option<(u64, &str)> {
     Some((number.parse().ok()?, unit.trim()))
 }
 
-/// Writes an amount of bytes for people: three digits and a unit.
+/// Formats a byte count with a binary unit, such as `1.5 MiB`.
 pub(crate) fn human_bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     for unit in ["B", "KiB", "MiB", "GiB"] {

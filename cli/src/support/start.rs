@@ -2,13 +2,13 @@
 
 use std::str::FromStr;
 
-/// Where to begin.
+/// A start position given on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
     Earliest,
     Latest,
     Offset(i64),
-    /// So many before the end.
+    /// This many records before the end offset.
     Last(i64),
 }
 

@@ -1,38 +1,40 @@
-//! What a group has not read yet: how old it is, and until when retention keeps it.
+//! Finds the age of a group's oldest unread records and when retention may delete them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::{Admin, Cluster, ConfigEntry, ConsumeError, Consumer, ConsumerConfig, Seek};
 
-/// How long to wait for the oldest unread records. A partition whose record did not come is shown without.
+/// How long to wait for the oldest unread records. Partitions that time out are shown without an
+/// age.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// One record is wanted of each partition.
+/// Fetch size per partition; only the first record is needed.
 const PARTITION_BYTES: usize = 16 << 10;
 
-/// A partition and the offset from which on it is unread.
+/// A topic, a partition and its first unread offset.
 pub(crate) type Place = (String, i32, i64);
 
 /// The oldest unread record of a partition.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Oldest {
-    /// When it was written, in milliseconds since 1970 UTC.
+    /// The record's timestamp, in milliseconds since the Unix epoch.
     since_ms: Option<i64>,
     pub(crate) retention: Option<Retention>,
 }
 
 impl Oldest {
-    /// How old it is, in milliseconds.
+    /// Returns the record's age in milliseconds.
     pub(crate) fn age_ms(&self, now_ms: i64) -> Option<i64> {
         self.since_ms.map(|since| (now_ms - since).max(0))
     }
 
-    /// Until when retention keeps it at least.
+    /// Returns the earliest time, in Unix milliseconds, at which time-based retention may delete
+    /// the record.
     pub(crate) fn kept_until_ms(&self) -> Option<i64> {
         self.retention?.keeps_until(self.since_ms?)
     }
 
-    /// For how much longer that is, for people.
+    /// Formats the time until the record may be deleted, for the `EXPIRES IN` column.
     pub(crate) fn kept_for(&self, now_ms: i64) -> String {
         let by_size = if self.retention.is_some_and(|it| it.by_size) { " or size" } else { "" };
         match self.kept_until_ms() {
@@ -43,10 +45,11 @@ impl Oldest {
     }
 }
 
-/// Looks at the first unread record of each place.
+/// Fetches the timestamp and retention settings of the first unread record at each position.
+/// Unreadable records are skipped.
 ///
 /// # Errors
-/// The cluster refuses; what cannot be read is left out.
+/// Fails if the cluster rejects a request.
 pub(crate) async fn look(
     cluster: &Cluster,
     admin: &Admin,
@@ -62,10 +65,11 @@ pub(crate) async fn look(
     Ok(oldest.collect())
 }
 
-/// Reads the timestamp of the first unread record of each place, in milliseconds since 1970 UTC.
+/// Fetches the timestamp, in Unix milliseconds, of the record at each position. Unreadable records
+/// are skipped.
 ///
 /// # Errors
-/// The cluster refuses; what cannot be read is left out.
+/// Fails if the cluster rejects a request.
 async fn first_timestamps(
     cluster: &Cluster,
     places: &[Place],
@@ -92,7 +96,7 @@ async fn first_timestamps(
                 found.entry(place).or_insert(record.timestamp_ms);
             }
             Ok(None) => break,
-            // Of one partition; the others can be read on.
+            // These errors affect only one partition, so keep reading the others.
             Err(ConsumeError::Damaged { .. } | ConsumeError::OutOfRange { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -100,17 +104,17 @@ async fn first_timestamps(
     Ok(found)
 }
 
-/// How long a topic keeps its records.
+/// A topic's retention settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Retention {
-    /// Milliseconds from a record's time on; `None` is for ever.
+    /// `retention.ms`; `None` if records never expire by age.
     time_ms: Option<i64>,
-    /// Old records go sooner when a partition is larger than the topic allows.
+    /// Whether `retention.bytes` is set, so that records may be deleted earlier.
     pub(crate) by_size: bool,
 }
 
 impl Retention {
-    /// What a topic's configuration says.
+    /// Extracts the retention settings from a topic's configuration.
     fn of(configs: &[ConfigEntry]) -> Self {
         let value = |name: &str| {
             let entry = configs.iter().find(|entry| entry.name == name);
@@ -125,14 +129,15 @@ impl Retention {
         }
     }
 
-    /// Until when a record of this time is kept at least, in milliseconds since 1970 UTC. It goes with
-    /// its segment, whose newest record decides, so it may stay longer.
+    /// Returns the earliest time, in Unix milliseconds, at which a record with this timestamp may
+    /// be deleted. Whole segments are deleted based on their newest record, so the record may be
+    /// kept longer.
     fn keeps_until(self, timestamp_ms: i64) -> Option<i64> {
         Some(timestamp_ms.saturating_add(self.time_ms?))
     }
 }
 
-/// The retention of each topic; one that is gone has none.
+/// Fetches the retention settings of each topic, skipping topics that cannot be described.
 async fn retentions<'a>(
     admin: &Admin,
     topics: impl Iterator<Item = &'a str>,
@@ -149,7 +154,7 @@ async fn retentions<'a>(
     found
 }
 
-/// A span of time for people: the two largest units that count.
+/// Formats a duration using its two most significant units, such as `1h 5m`.
 pub(crate) fn human_span(milliseconds: i64) -> String {
     let seconds = milliseconds.max(0) / 1000;
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);

@@ -1,9 +1,9 @@
-//! Reading fields off bytes, little-endian as the format has them, never past the end.
+//! Bounds-checked reading of the little-endian fields of the on-disk format.
 
-/// A block of the format.
+/// The block size of the on-disk format, in bytes.
 pub(super) const BLOCK: usize = 4096;
 
-/// What is left of some bytes. Every read says whether there was enough.
+/// A cursor over a byte slice. Each read returns `None` if too few bytes remain.
 #[derive(Debug, Clone)]
 pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
@@ -40,7 +40,8 @@ impl<'a> Fields<'a> {
         Some(*taken)
     }
 
-    /// A count, and as many items; a count that the bytes cannot hold is refused before anything is reserved.
+    /// Reads a count followed by that many items. A count that cannot fit in the remaining bytes is
+    /// rejected before allocating.
     pub(super) fn list<T>(
         &mut self,
         item_bytes_min: usize,
@@ -58,12 +59,12 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A little-endian number in the middle of bytes that are known to be long enough.
+/// Reads a little-endian `u32` at index `at`. Panics if `bytes` is too short.
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     Fields(&bytes[at..]).u32().expect("the caller has checked the length")
 }
 
-/// As [`u32_at`].
+/// Like [`u32_at`], for a `u64`.
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     Fields(&bytes[at..]).u64().expect("the caller has checked the length")
 }
@@ -75,7 +76,7 @@ pub(super) fn crc_without(bytes: &[u8], at: usize) -> u32 {
     crc32c::crc32c_append(crc, &bytes[at + 4..])
 }
 
-/// A UUID in lower-case hyphenated form.
+/// Formats a UUID in lower-case hyphenated form.
 pub(super) fn uuid_text(bytes: [u8; 16]) -> String {
     uuid::Uuid::from_bytes(bytes).hyphenated().to_string()
 }

@@ -1,4 +1,5 @@
-//! Checkpoints: every partition's state at some group of the journal (`docs/format.md` 4).
+//! Parses checkpoints, which record every partition's state as of a journal group (`docs/format.md`
+//! 4).
 
 use std::path::{Path, PathBuf};
 
@@ -8,50 +9,51 @@ use super::{CannotCheck, Directory, Report};
 const HEADER_BYTES: usize = 64;
 const CRC_AT: usize = 12;
 const BATCHES_MAX: usize = 5;
-/// A segment without entries.
+/// Encoded size of a segment record with no index entries.
 const SEGMENT_BYTES_MIN: usize = 68;
 
-/// A partition as a checkpoint or an adoption records it. What the check does not use is not kept.
+/// A partition's state as recorded in a checkpoint or an `Adopt` entry. Fields that the verifier
+/// does not need are omitted.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Partition {
     pub(super) log: u32,
     pub(super) index: i32,
     pub(super) topic: [u8; 16],
-    /// 1 live, 2 being deleted, 3 being moved away.
+    /// 1: live, 2: being deleted, 3: being moved to another shard.
     pub(super) state: u8,
-    /// Entries of groups below this sequence are in here.
+    /// The state includes the entries of all journal groups with a lower sequence number.
     pub(super) as_of: u64,
     pub(super) log_start: i64,
     pub(super) log_end: i64,
     pub(super) high_watermark: i64,
     pub(super) leader_epoch: i32,
-    /// Below it everything was compacted.
+    /// All offsets below this one have been compacted.
     pub(super) cleaned: i64,
     pub(super) epochs: Vec<(i32, i64)>,
     pub(super) quarantined: Vec<(i64, i64)>,
     pub(super) segments: Vec<Segment>,
 }
 
-/// One segment of it.
+/// The recorded state of one segment.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Segment {
     pub(super) base: i64,
-    /// How often compaction wrote it anew.
+    /// How many times compaction has rewritten the segment.
     pub(super) generation: u32,
     pub(super) end: i64,
-    /// How many of the file's bytes are data.
+    /// Logical length of the segment in bytes; the file may be longer.
     pub(super) length: u32,
-    /// How many of them are in the file and synced; the others are in the journal.
+    /// Number of bytes synced to the segment file; the rest is in the journal.
     pub(super) flushed: u32,
     pub(super) index_pages: u32,
     pub(super) entries: Vec<IndexEntry>,
-    /// `length` when the checkpoint was made: where the region of the last entry ends.
+    /// `length` at the time of the checkpoint, which is the end of the last index entry's region.
     pub(super) entries_end: u32,
-    /// It takes no more batches.
+    /// Whether the segment is closed to appends.
     pub(super) is_sealed: bool,
 }
 
-/// Opens a region of a segment (`docs/format.md` 5.2).
+/// An index entry, which marks the start of a region of a segment (`docs/format.md` 5.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexEntry {
     pub(super) relative_offset: u32,
@@ -73,9 +75,9 @@ pub(super) fn index_entry(fields: &mut Fields<'_>) -> Option<IndexEntry> {
     })
 }
 
-/// Reads both copies of the checkpoint that the superblock names; reports what does not hold.
+/// Reads both copies of the checkpoint that the superblock references and reports invalid ones.
 ///
-/// Answers `None` when neither copy can be used.
+/// Returns `None` if neither copy is usable.
 pub(super) fn read(
     directory: &Directory,
     (shard_dir, number, uuid): (&Path, u64, [u8; 16]),
@@ -104,10 +106,10 @@ pub(super) fn path_of(shard_dir: &Path, number: u64, copy: &str) -> PathBuf {
     shard_dir.join(format!("checkpoint-{number}.{copy}"))
 }
 
-/// Where and what is wrong.
+/// A byte position and a description of the problem there.
 pub(super) type Complaint = (u64, String);
 
-/// Reads one copy; where and what is wrong if it does not hold.
+/// Parses and validates one copy of a checkpoint.
 pub(super) fn parse(
     bytes: &[u8],
     number: u64,
@@ -124,12 +126,12 @@ pub(super) fn parse(
         return Err(wrong(0, "the header's checksum does not match"));
     }
     if header[16..32] != uuid || u64_at(header, 32) != number {
-        return Err(wrong(16, "it belongs to another journal or carries another number"));
+        return Err(wrong(16, "the journal id or checkpoint number does not match the superblock"));
     }
     let size = usize::try_from(u64_at(header, 40)).unwrap_or(usize::MAX);
     let (body, padding) = bytes[HEADER_BYTES..]
         .split_at_checked(size)
-        .ok_or_else(|| wrong(40, "the body is cut off"))?;
+        .ok_or_else(|| wrong(40, "the body is truncated"))?;
     if u32_at(header, 48) != crc32c::crc32c(body) {
         return Err(wrong(HEADER_BYTES as u64, "the body's checksum does not match"));
     }
@@ -148,7 +150,7 @@ pub(super) fn parse(
     }
     let next_log = u32_at(header, 56);
     if partitions.iter().any(|partition| partition.log >= next_log) {
-        return Err(wrong(56, "a log id that was not given out yet"));
+        return Err(wrong(56, "a partition has a log id that was not allocated yet"));
     }
     Ok(partitions)
 }
@@ -177,7 +179,8 @@ pub(super) fn partition(fields: &mut Fields<'_>) -> Option<Partition> {
     partition.segments = record.list(SEGMENT_BYTES_MIN, segment)?;
     record.list(24, producer)?;
     if !record.is_empty() {
-        // Open transactions, those whose marker is not settled, aborted ones, coordinators.
+        // Skip the lists of open transactions, transactions with a pending marker, aborted
+        // transactions and coordinator epochs.
         for size in [20, 28, 32, 12] {
             record.list(size, |it| it.take(size))?;
         }
@@ -210,7 +213,7 @@ pub(super) fn segment(record: &mut Fields<'_>) -> Option<Segment> {
     })
 }
 
-/// Producers are a copy of what the batches say; here only their form is checked.
+/// Skips a producer state record. It is derived from the batches, so only its structure is checked.
 fn producer(record: &mut Fields<'_>) -> Option<()> {
     let (_id, _epoch, _zero, _last) = (record.i64()?, record.i16()?, record.u16()?, record.i64()?);
     let batches = record.list(32, |it| it.take(32))?;

@@ -1,4 +1,4 @@
-//! `corelog log dump`: what one file of a data directory holds, line by line.
+//! `corelog log dump`: prints the contents of one file of a data directory.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -14,20 +14,20 @@ use super::overlay::{Overlay, SegmentBytes};
 use super::segment::header_at;
 use super::{checkpoint, index, ring, superblock};
 
-/// Batches decompress to at most this much when their records are shown.
+/// Maximum decompressed size of a batch whose records are printed.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
-/// Whether records are shown.
+/// Whether to print only batch headers, or records as well.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Batches,
     Records,
 }
 
-/// Writes what `path` holds to `out`.
+/// Writes the contents of `path` to `out` as text.
 ///
 /// # Errors
-/// It cannot be read or written out, or is no file of a data directory.
+/// Fails if reading or writing fails, or if the file name is not one used in a data directory.
 pub(crate) fn dump(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let other =
@@ -141,7 +141,7 @@ fn groups(path: &Path, bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
         }
         let uuid: [u8; 16] = block[16..32].try_into().expect("a block is longer");
         let Some(group) = ring::parse(block, (path, at as u64), uuid) else {
-            writeln!(out, "at {at}: a group that does not hold")?;
+            writeln!(out, "at {at}: invalid journal group")?;
             continue;
         };
         writeln!(
@@ -225,7 +225,8 @@ fn pages(bytes: &[u8], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Walks a segment by itself: how much of it counts only the journal knows, so it goes on as long as batches follow.
+/// Prints the batches of a segment file. Only the journal records the logical length, so this scans
+/// the whole file.
 fn batches(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> {
     let file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -240,7 +241,7 @@ fn batches(path: &Path, detail: Detail, out: &mut impl Write) -> io::Result<()> 
         };
         let Some(batch) = bytes.get(position, header.bytes as usize)? else { break };
         let checked = RawBatch(batch).check();
-        let verdict = checked.as_ref().map_or_else(ToString::to_string, |_| "holds".to_owned());
+        let verdict = checked.as_ref().map_or_else(ToString::to_string, |_| "valid".to_owned());
         writeln!(
             out,
             "at {position}: offsets {}..{} records {} bytes {} epoch {} largest timestamp {} {verdict}",

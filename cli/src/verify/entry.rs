@@ -1,16 +1,16 @@
-//! The entries of a journal group (`docs/format.md` 3.3).
+//! Parses the entries of a journal group (`docs/format.md` 3.3).
 
 use super::bytes::Fields;
 use super::checkpoint::{Partition, Segment, partition, segment};
 
-/// Bytes of a batch header, of which an extent repeats some.
+/// Size of a record batch header. An extent entry contains copies of its batches' headers.
 pub(super) const BATCH_HEADER_BYTES: usize = 61;
 
-/// One entry. Names and meanings are the format's.
+/// A journal entry, as named and defined in `docs/format.md` 3.3.
 #[derive(Debug)]
 pub(super) enum Entry<'a> {
     Bytes(Run, &'a [u8]),
-    /// With the headers of its batches.
+    /// An extent and the headers of its batches.
     Extent(Extent, &'a [u8]),
     Create {
         log: u32,
@@ -27,7 +27,7 @@ pub(super) enum Entry<'a> {
         epoch: i32,
         start: i64,
     },
-    /// With the segment that ends earlier, if one does.
+    /// Truncates a log. `kept` is the new state of the segment that was shortened, if any.
     Truncate {
         log: u32,
         offset: i64,
@@ -76,7 +76,7 @@ pub(super) enum Entry<'a> {
     },
 }
 
-/// Where bytes belong and which offsets they hold.
+/// The segment position and offset range of the data in a `Bytes` entry.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Run {
     pub(super) log: u32,
@@ -84,13 +84,13 @@ pub(super) struct Run {
     pub(super) segment: i64,
     pub(super) first: i64,
     pub(super) next: i64,
-    /// They begin inside a batch that an extent of the same group has placed.
+    /// Whether the data starts inside a batch that an extent in the same journal group began.
     pub(super) continues: bool,
-    /// Older groups hold them as well.
+    /// Whether the data is a copy of data in an earlier journal group.
     pub(super) is_repeated: bool,
 }
 
-/// Bytes that were written straight to their segment.
+/// A byte range that was written directly to its segment, bypassing the journal.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
     pub(super) log: u32,
@@ -103,7 +103,7 @@ pub(super) struct Extent {
     pub(super) next: i64,
 }
 
-/// One row of the table of the previous group.
+/// A row of the table that lists the offset ranges in the previous journal group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) log: u32,
@@ -111,7 +111,7 @@ pub(super) struct Row {
     pub(super) next: i64,
 }
 
-/// Takes the table off the front of a payload.
+/// Reads the previous-group table from the start of a payload.
 pub(super) fn rows(payload: &mut Fields<'_>, count: u32) -> Option<Vec<Row>> {
     let count = usize::try_from(count).ok()?;
     if count.checked_mul(24)? > payload.0.len() {
@@ -125,12 +125,12 @@ pub(super) fn rows(payload: &mut Fields<'_>, count: u32) -> Option<Vec<Row>> {
     (0..count).map(|_| row()).collect()
 }
 
-/// Reads one entry off the front of a payload.
+/// Reads the next entry from `payload`.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if the entry is truncated, malformed or of an unknown kind.
 pub(super) fn next<'a>(payload: &mut Fields<'a>) -> Result<Entry<'a>, String> {
-    let cut = || "an entry is cut off".to_owned();
+    let cut = || "an entry is truncated".to_owned();
     let kind = payload.u8().ok_or_else(cut)?;
     let flags = payload.u8().ok_or_else(cut)?;
     payload.u16().ok_or_else(cut)?;
@@ -206,7 +206,7 @@ fn parse<'a>(kind: u8, flags: u8, body: &mut Fields<'a>) -> Option<Entry<'a>> {
     })
 }
 
-/// A log id and four bytes without a meaning.
+/// Reads a log id followed by four bytes of padding.
 fn spaced(body: &mut Fields<'_>) -> Option<u32> {
     let log = body.u32()?;
     body.u32()?;

@@ -1,4 +1,4 @@
-//! Index files, against an index rebuilt from the batches (`docs/format.md` 5.2).
+//! Checks index files against the batches in their segments (`docs/format.md` 5.2).
 
 use std::path::Path;
 
@@ -12,31 +12,31 @@ const CRC_AT: usize = 8;
 const ENTRIES_AT: usize = 64;
 const ENTRIES_MAX: u16 = 168;
 
-/// Whose index it is.
+/// The index file to check and the segment that it belongs to.
 pub(super) struct Subject<'a> {
     pub(super) path: &'a Path,
     pub(super) segment: &'a Segment,
     pub(super) topic: [u8; 16],
     pub(super) partition: i32,
-    /// Pages that a truncation made void may still be in the file.
+    /// Whether the segment was truncated, in which case the file may still contain stale pages.
     pub(super) is_cut: bool,
 }
 
-/// A page that holds.
+/// A valid index page.
 pub(super) struct Page {
     pub(super) entries: Vec<IndexEntry>,
     pub(super) end_position: u32,
     pub(super) end_offset: i64,
-    /// In the segment up to the end of the page.
+    /// The largest timestamp in the segment up to the end of this page.
     pub(super) max_timestamp: i64,
 }
 
-/// A region that an entry claims.
+/// An index entry and the byte range that it covers.
 struct Claim<'a> {
     entry: &'a IndexEntry,
-    /// Where the region before it ends.
+    /// End position of the previous region.
     before: u64,
-    /// Where it ends.
+    /// End position of this region.
     end: u64,
 }
 
@@ -50,13 +50,13 @@ pub(super) fn check(
     let file = directory.read_if_there(subject.path)?.unwrap_or_default();
     let expected = subject.segment.index_pages as usize;
     if file.len() / BLOCK < expected {
-        let what = format!("{} pages of {expected}: it must be rebuilt", file.len() / BLOCK);
+        let what = format!("{} pages of {expected}: the index must be rebuilt", file.len() / BLOCK);
         report.find(subject.path, None, what);
     }
     let mut covered = 0;
     for (number, page) in file.chunks_exact(BLOCK).enumerate() {
         let at = (number * BLOCK) as u64;
-        // Space that was allocated ahead.
+        // Skip preallocated space and pages invalidated by a truncation.
         if number >= expected && (subject.is_cut || page.iter().all(|&byte| byte == 0)) {
             continue;
         }
@@ -104,7 +104,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Reads a page that should be number `number` of the segment `base` of a partition.
+/// Parses an index page and checks that it is page `number` of the given partition and segment.
 pub(super) fn parse(
     page: &[u8],
     number: usize,
@@ -146,7 +146,8 @@ struct Check<'a, 'b> {
 }
 
 impl Check<'_, '_> {
-    /// Checks a row of entries that covers `[covered, end)`; `covered` is unknown when it is the largest number.
+    /// Checks consecutive entries that cover the byte range `[covered, end)`. `covered` is
+    /// `u64::MAX` if unknown.
     fn entries(
         &mut self,
         entries: &[IndexEntry],
@@ -169,7 +170,7 @@ impl Check<'_, '_> {
         Ok(())
     }
 
-    /// What is wrong with one entry.
+    /// Checks one entry and returns a description of the first problem, if any.
     fn entry(&mut self, claim: &Claim<'_>) -> Result<Option<String>, CannotCheck> {
         let Claim { entry, before, end } = *claim;
         let start = u64::from(entry.position);
@@ -201,7 +202,7 @@ impl Check<'_, '_> {
         }
         let read = self.bytes.get(start, (end - start) as usize);
         let read = read.map_err(|error| self.directory.unreadable(self.subject.path, error))?;
-        let Some(read) = read else { return Ok(Some("its bytes are nowhere".to_owned())) };
+        let Some(read) = read else { return Ok(Some("its bytes are in neither the segment file nor the journal".to_owned())) };
         let holds = crc32c::crc32c(read) == entry.crc;
         Ok((!holds).then(|| "the region's checksum does not match".to_owned()))
     }

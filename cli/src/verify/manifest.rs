@@ -1,4 +1,5 @@
-//! The manifest: is this a data directory, and can it be read (`docs/format.md` 1).
+//! Checks the manifest, which identifies a data directory and its format version (`docs/format.md`
+//! 1).
 
 use std::path::{Path, PathBuf};
 
@@ -7,26 +8,26 @@ use super::{CannotCheck, Directory, Report};
 
 const CRC_AT: usize = 12;
 const VERSION: u32 = 2;
-/// That of a manifest that names another journal set than the first.
+/// Manifest version used when the journal set is not 0.
 const VERSION_WITH_SETS: u32 = 3;
-/// That of a manifest that names a level of formats above the first.
+/// Manifest version used when the format level is above 1.
 const VERSION_WITH_LEVEL: u32 = 4;
-/// The newest level that this program reads.
+/// The highest format level that this release can read.
 const LEVEL_MAX: u32 = 2;
 const CLUSTER_ID_BYTES_MAX: usize = 256;
 
-/// What the rest of the check needs of it.
+/// The manifest fields that the other checks need.
 #[derive(Debug)]
 pub(super) struct Manifest {
     pub(super) shards: u32,
     /// The directory's uuid.
     pub(super) uuid: [u8; 16],
-    /// Which journals count.
+    /// Number of the active journal set.
     pub(super) journal_set: u32,
 }
 
 impl Manifest {
-    /// The directory of the journals that count.
+    /// Returns the directory of the active journal set.
     pub(super) fn journals(&self) -> PathBuf {
         match self.journal_set {
             0 => PathBuf::from("shards"),
@@ -35,15 +36,15 @@ impl Manifest {
     }
 }
 
-/// Whether a directory of that name holds a journal set.
+/// Returns whether `name` is the directory name of a journal set.
 pub(super) fn is_journal_set(name: &str) -> bool {
     name == "shards" || name.strip_prefix("shards-").is_some_and(|set| set.parse::<u32>().is_ok())
 }
 
-/// A bound on what is believed: more shards than any machine has cores.
+/// Sanity limit on the shard count, above the core count of any machine.
 const SHARDS_MAX: u32 = 4096;
 
-/// Reads and checks the manifest. Without a readable one nothing else can be checked.
+/// Reads and checks the manifest. Nothing else can be checked if it is unreadable.
 pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifest, CannotCheck> {
     let path = Path::new("manifest");
     let foreign = |what: String| CannotCheck::Foreign { path: directory.root.join(path), what };
@@ -54,7 +55,7 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
     let version = u32_at(&bytes, 8);
     if !(VERSION..=VERSION_WITH_LEVEL).contains(&version) {
         return Err(foreign(format!(
-            "format version {version} is of another release: this program reads {VERSION} to {VERSION_WITH_LEVEL}"
+            "format version {version} is not supported: this release reads versions {VERSION} to {VERSION_WITH_LEVEL}"
         )));
     }
     if u32_at(&bytes, CRC_AT) != crc_without(&bytes, CRC_AT) {
@@ -62,7 +63,7 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
     }
     let shards = u32_at(&bytes, 36);
     if shards == 0 || shards > SHARDS_MAX {
-        return Err(foreign(format!("{shards} shards are not possible")));
+        return Err(foreign(format!("invalid shard count {shards}")));
     }
     let mut fields = Fields(&bytes[40..]);
     let length = usize::from(fields.u16().unwrap_or(0));
@@ -72,19 +73,19 @@ pub(super) fn read(directory: &Directory, report: &mut Report) -> Result<Manifes
     }
     let journal_set = fields.u32().unwrap_or(0);
     if version < VERSION_WITH_LEVEL && (journal_set > 0) != (version == VERSION_WITH_SETS) {
-        report.find(path, 42 + length as u64, "the journal set does not go with the version");
+        report.find(path, 42 + length as u64, "the journal set is inconsistent with the manifest version");
     }
     if version == VERSION_WITH_LEVEL {
         let level = fields.u32().unwrap_or(0);
         if level > LEVEL_MAX {
             return Err(foreign(format!(
-                "formats of level {level} are of another release: this program reads levels up to {LEVEL_MAX}"
+                "format level {level} is not supported: this release reads levels up to {LEVEL_MAX}"
             )));
         }
         if level < 2 {
-            report.find(path, 46 + length as u64, "the level does not go with the version");
+            report.find(path, 46 + length as u64, "the format level is inconsistent with the manifest version");
         }
-        // The broker's registration may be any number.
+        // Any value is valid for the broker's registration.
         let _registration = fields.take(8);
     }
     if fields.0.iter().any(|&byte| byte != 0) {

@@ -1,27 +1,27 @@
-//! A segment's bytes: what is in its file, and what is still only in the journal.
+//! Reads a segment's bytes from its file, overlaid with the bytes that are only in the journal.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// How much of a file is read at once.
+/// Read-ahead size for segment files.
 const READ_BYTES: usize = 4 << 20;
 
-/// Bytes of a segment that are in the journal, by where they belong.
+/// The bytes of a segment that are in the journal, keyed by segment position.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Overlay {
     pieces: BTreeMap<u32, Vec<u8>>,
 }
 
 impl Overlay {
-    /// Puts bytes at `position`; they replace everything at and behind it.
+    /// Inserts `bytes` at `position`, discarding everything at or after that position.
     pub(super) fn put(&mut self, position: u32, bytes: &[u8]) {
         self.cut(position);
         self.pieces.insert(position, bytes.to_vec());
     }
 
-    /// Forgets everything at and behind `position`.
+    /// Discards everything at or after `position`.
     pub(super) fn cut(&mut self, position: u32) {
         self.pieces.split_off(&position);
         if let Some(mut last) = self.pieces.last_entry() {
@@ -30,12 +30,13 @@ impl Overlay {
         }
     }
 
-    /// Forgets what lies wholly below `position`: the file has it.
+    /// Discards pieces that end at or before `position`, because the segment file contains them.
     pub(super) fn drop_below(&mut self, position: u32) {
         self.pieces.retain(|&start, piece| start as usize + piece.len() > position as usize);
     }
 
-    /// Copies what it holds of `[position, position + out.len())`; whether that was everything.
+    /// Copies the range `[position, position + out.len())` into `out`. Returns whether the overlay
+    /// covered all of it.
     fn copy(&self, position: u64, out: &mut [u8]) -> bool {
         let end = position + out.len() as u64;
         let mut at = position;
@@ -71,7 +72,8 @@ impl<'a> SegmentBytes<'a> {
         Self { file, flushed, overlay, cached_at: 0, cache: Vec::new() }
     }
 
-    /// The bytes `[position, position + count)`; `None` if they are nowhere.
+    /// Returns the bytes `[position, position + count)`, or `None` if neither the file nor the
+    /// journal has them.
     pub(super) fn get(&mut self, position: u64, count: usize) -> io::Result<Option<&[u8]>> {
         let end = position + count as u64;
         if position < self.cached_at || end > self.cached_at + self.cache.len() as u64 {
@@ -79,7 +81,7 @@ impl<'a> SegmentBytes<'a> {
             self.cache.clear();
             let in_file = self.flushed.saturating_sub(position);
             let ahead = (count.max(READ_BYTES) as u64).min(in_file);
-            // Read ahead only in the file; from the journal just what is wanted.
+            // Read ahead only from the file; take exactly the requested bytes from the journal.
             let from_file = ahead as usize;
             self.cache.resize(from_file.max(count), 0);
             if from_file > 0 {

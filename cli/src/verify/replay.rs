@@ -1,4 +1,4 @@
-//! Applies the journal's entries to what the checkpoint said (`docs/format.md` 4.3).
+//! Replays journal entries on top of the checkpoint (`docs/format.md` 4.3).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,29 +12,30 @@ use super::ring::{Chain, Group};
 use super::segment::{Header, header};
 use super::{CannotCheck, Directory, Report};
 
-/// A partition as the journal leaves it.
+/// A partition's state during and after journal replay.
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     pub(super) shard: u32,
     pub(super) recorded: Partition,
     /// Bytes that are not in the segment files yet, by segment base.
     pub(super) overlays: BTreeMap<i64, Overlay>,
-    /// Extents to compare with the segment, with the group that named them.
+    /// Extents to check against the segment, each with the file and position of its journal group.
     pub(super) extents: Vec<(PathBuf, u64, Extent)>,
-    /// Segments whose files may be longer than what a truncation left of them.
+    /// Base offsets of truncated segments, whose files may be longer than their logical length.
     pub(super) cut: Vec<i64>,
-    /// What a checkpoint said was flushed, of segments that older groups speak of.
+    /// The checkpoint's flushed length for each segment that an extent from before the checkpoint
+    /// refers to.
     recorded_flushed: BTreeMap<i64, u32>,
 }
 
 impl Replica {
-    /// As people name it: topic id and number.
+    /// Returns the partition's display name, `topic-id/index`.
     pub(super) fn name(&self) -> String {
         format!("{}/{}", super::bytes::uuid_text(self.recorded.topic), self.recorded.index)
     }
 }
 
-/// Every log of one journal.
+/// All logs of one journal.
 #[derive(Debug, Default)]
 pub(super) struct Replicas {
     pub(super) by_log: BTreeMap<u32, Replica>,
@@ -75,7 +76,7 @@ pub(super) fn replay(
             }
         }
         if !payload.is_empty() {
-            let what = format!("group {} holds more than its entries", group.sequence);
+            let what = format!("group {} has trailing bytes after its entries", group.sequence);
             report.find(&group.file, group.at, what);
         }
     }
@@ -99,7 +100,8 @@ impl Replicas {
                     segments: vec![new_segment(first)],
                     ..Partition::default()
                 };
-                // Replayed again from before its checkpoint, it is known already.
+                // A journal group from before the checkpoint may create a log that the checkpoint
+                // already has.
                 let replica = Replica { shard, recorded, ..Replica::default() };
                 self.by_log.entry(log).or_insert(replica);
             }
@@ -124,7 +126,7 @@ impl Replicas {
                 }
             }
             Entry::Bytes(run, bytes) => {
-                // A log that is not known was deleted before.
+                // An unknown log id belongs to a deleted log.
                 if let Some(replica) = self.by_log.get_mut(&run.log) {
                     replica.append(group, run, bytes, report);
                 }
@@ -165,8 +167,9 @@ impl Replica {
         self.recorded.segments.iter_mut().find(|segment| segment.base == base)
     }
 
-    /// The segment that takes a run. A truncation or a gap starts one without a roll. What the record reflects starts
-    /// none: if it is not there, it was cut off again.
+    /// Returns the segment with base offset `base`, creating it if needed, since a truncation or a
+    /// gap starts a segment without a `Roll` entry. Entries from before the checkpoint never create
+    /// one: a missing segment was truncated later.
     fn segment_of(&mut self, is_old: bool, base: i64, first: i64) -> Option<&mut Segment> {
         let is_new = self.recorded.segments.last().is_none_or(|last| last.base < base);
         if is_new && base <= first && !is_old {
@@ -185,13 +188,13 @@ impl Replica {
         };
         let end = run.position.checked_add(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         let Some(end) = end else {
-            complain(report, "bytes beyond what a segment can hold");
+            complain(report, "data exceeds the maximum segment size");
             return;
         };
         let is_old = group.sequence < self.recorded.as_of;
         if run.is_repeated {
             let segment = self.segment(run.segment);
-            // It may be what the segment was before it was compacted.
+            // The data may belong to the segment as it was before compaction.
             if segment.as_ref().map_or(is_old, |it| it.generation > 0) {
                 return;
             }
@@ -201,7 +204,7 @@ impl Replica {
                         self.overlays.entry(run.segment).or_default().put(run.position, bytes);
                     }
                 }
-                _ => complain(report, "bytes repeated that were never there"),
+                _ => complain(report, "repeated data was never written to the segment"),
             }
             return;
         }
@@ -215,7 +218,7 @@ impl Replica {
             return;
         };
         if segment.generation > 0 {
-            return; // What it was before it was compacted.
+            return; // The data predates the segment's compaction.
         }
         if end > segment.flushed {
             let base = segment.base;
@@ -237,7 +240,7 @@ impl Replica {
         }
         let segment = self.segment(run.segment).expect("it was found above");
         if run.position < segment.length {
-            complain(report, "bytes over bytes that are there already");
+            complain(report, "data overwrites existing segment data");
         }
         segment.length = end;
         segment.end = segment.end.max(run.next);
@@ -281,8 +284,8 @@ impl Replica {
         self.extents.push((group.file.clone(), group.at, extent));
     }
 
-    /// A newer epoch than any that is known begins with its first batch. The log ended at `end`: newer epochs that began
-    /// there wrote nothing.
+    /// Starts a new leader epoch at the first batch that has it. `end` is the previous log end
+    /// offset; higher epochs that started there wrote no records and are dropped.
     fn note_epoch(&mut self, batch: &Header, end: i64) {
         self.recorded.epochs.retain(|(epoch, start)| *epoch <= batch.epoch || *start < end);
         if self.recorded.epochs.last().is_none_or(|(last, _)| *last < batch.epoch) {
@@ -292,12 +295,13 @@ impl Replica {
 
     fn begin_epoch(&mut self, epoch: i32, start: i64) {
         self.recorded.leader_epoch = self.recorded.leader_epoch.max(epoch);
-        // An epoch that wrote nothing gives way to the one that starts where it did.
+        // An epoch without records is replaced by the next epoch with the same start offset.
         self.recorded.epochs.retain(|known| known.1 < start);
         self.recorded.epochs.push((epoch, start));
     }
 
-    /// Whether a run of offsets is new. A jump forward quarantines what is missing; a step back is ignored.
+    /// Returns whether the offsets `first..next` extend the log. A gap is quarantined; a range that
+    /// starts below the log end is ignored.
     fn continues_at(&mut self, first: i64, next: i64) -> bool {
         let end = self.recorded.log_end;
         if first > end {
@@ -318,7 +322,7 @@ impl Replica {
             }
             Entry::LogStart { offset, .. } => {
                 if offset < self.recorded.log_start {
-                    let what = format!("{}: the log start falls to {offset}", self.name());
+                    let what = format!("{}: the log start offset decreases to {offset}", self.name());
                     report.find(&group.file, group.at, what);
                 }
                 self.recorded.log_start = self.recorded.log_start.max(offset);
@@ -354,7 +358,8 @@ impl Replica {
         }
     }
 
-    /// A compacted segment in the place of others; what is wrong with that.
+    /// Replaces the segments with base offsets in `bases` by a compacted segment. Returns a
+    /// description of any inconsistency.
     fn swap(&mut self, bases: Range<i64>, new: Segment) -> Option<&'static str> {
         let segments = &mut self.recorded.segments;
         let at = segments.partition_point(|it| it.base < bases.start);
@@ -370,17 +375,18 @@ impl Replica {
         let was_active = next == segments.len() + old.len();
         segments.insert(at, Segment { is_sealed: true, ..new });
         if old.is_empty() {
-            Some("segments were swapped that do not exist")
+            Some("a compacted segment replaces segments that do not exist")
         } else if was_active {
-            Some("the segment that takes appends was compacted")
+            Some("the active segment was compacted")
         } else if fits {
             None
         } else {
-            Some("a compacted segment does not fit where it was put")
+            Some("a compacted segment does not match the segments that it replaces")
         }
     }
 
-    /// Everything from `offset` on is void, or all there is. What stays is in the segments' files.
+    /// Discards all data from `offset` on, or the whole log if `emptied`. The remaining data is in
+    /// the segment files.
     fn truncate(&mut self, is_old: bool, (offset, emptied): (i64, bool), kept: Option<Segment>) {
         self.overlays.clear();
         self.extents.clear();

@@ -1,4 +1,5 @@
-//! The journal's ring files: every block looked at, and the chain of groups through them (`docs/format.md` 3).
+//! Scans the journal's ring files block by block and follows the chain of journal groups
+//! (`docs/format.md` 3).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,14 +11,14 @@ use super::{CannotCheck, Directory, Report};
 
 const HEADER_BYTES: usize = 128;
 const HEADER_CRC_AT: usize = 8;
-/// More ring files than that there never are.
+/// Upper bound on the number of ring files.
 const SLOTS_MAX: u32 = 1024;
 
-/// A group whose checksums hold and that lies where it says.
+/// A journal group with valid checksums.
 #[derive(Debug, Clone)]
 pub(super) struct Group {
     pub(super) file: PathBuf,
-    /// Where in the file.
+    /// Byte position in `file`.
     pub(super) at: u64,
     pub(super) position: u64,
     pub(super) sequence: u64,
@@ -28,22 +29,22 @@ pub(super) struct Group {
     pub(super) end: u64,
     pub(super) payload_bytes: usize,
     pub(super) entry_count: u32,
-    /// The table of the group before it.
+    /// The offset ranges written by the previous group.
     pub(super) table: Vec<Row>,
 }
 
-/// What a ring holds.
+/// The result of scanning a shard's ring files.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// By sequence; of two with the same one, the newer incarnation.
+    /// Valid groups by sequence number. For duplicates, the newer incarnation is kept.
     pub(super) groups: BTreeMap<u64, Group>,
-    /// Groups whose checksums hold but whose place is another's.
+    /// Groups with valid checksums whose location does not match their header.
     misplaced: Vec<(PathBuf, u64, u64)>,
-    /// Blocks that begin like a group of this journal and do not hold.
+    /// Blocks that start with this journal's group header but fail validation.
     damaged: Vec<(PathBuf, u64)>,
 }
 
-/// Looks at every block of every ring file of a shard.
+/// Scans every block of every ring file of a shard.
 pub(super) fn read(
     directory: &Directory,
     (shard_dir, superblock): (&Path, &Superblock),
@@ -63,7 +64,7 @@ pub(super) fn read(
         }
         let is_blank = bytes.iter().take(BLOCK).all(|byte| *byte == 0);
         if is_blank && superblock.ring_state != 0 && slot < superblock.ring_files {
-            report.find(&path, 0, "the ring file begins with zeros: what it held is lost");
+            report.find(&path, 0, "the ring file begins with zeros: its contents are lost");
         }
         for at in (0..bytes.len() / BLOCK).map(|block| block * BLOCK) {
             ring.look(&bytes, at, (&path, slot), superblock);
@@ -95,7 +96,7 @@ impl Ring {
     }
 }
 
-/// A group, if its header and payload hold.
+/// Parses a journal group. Returns `None` if its header or payload is invalid.
 pub(super) fn parse(block: &[u8], (path, at): (&Path, u64), uuid: [u8; 16]) -> Option<Group> {
     let header = block.get(..HEADER_BYTES)?;
     let position = u64_at(header, 32);
@@ -140,17 +141,17 @@ pub(super) fn parse(block: &[u8], (path, at): (&Path, u64), uuid: [u8; 16]) -> O
 }
 
 impl Group {
-    /// Where the entries begin, counted from the group's start.
+    /// Returns the byte offset of the entries from the start of the group.
     pub(super) fn entries_at(&self) -> usize {
         HEADER_BYTES + self.table.len() * 24
     }
 
-    /// Where they end.
+    /// Returns the byte offset of the end of the entries.
     pub(super) fn payload_end(&self) -> usize {
         HEADER_BYTES + self.payload_bytes
     }
 
-    /// The group's entries as bytes, behind the table.
+    /// Reads the group's encoded entries, which follow the table.
     pub(super) fn entries(&self, directory: &Directory) -> Result<Vec<u8>, CannotCheck> {
         use std::os::unix::fs::FileExt;
         let skipped = self.entries_at();
@@ -162,15 +163,15 @@ impl Group {
     }
 }
 
-/// The groups that count, in order, and how the journal ends.
+/// The journal groups that recovery replays, in order.
 #[derive(Debug)]
 pub(super) struct Chain<'a> {
     pub(super) groups: Vec<&'a Group>,
-    /// Offsets of damaged groups, as their successors name them.
+    /// Offset ranges that were in damaged groups, taken from their successors' tables.
     pub(super) lost: Vec<Row>,
 }
 
-/// Follows the chain, and tells a torn tail from corruption.
+/// Follows the chain of groups and distinguishes a torn tail from corruption.
 pub(super) fn chain<'a>(
     ring: &'a Ring,
     superblock: &Superblock,
@@ -179,7 +180,8 @@ pub(super) fn chain<'a>(
 ) -> Chain<'a> {
     let mut groups: Vec<&Group> = Vec::new();
     let mut lost = Vec::new();
-    // Where the next group starts, its sequence, and the hash and incarnation of the one before.
+    // The expected position and sequence number of the next group, and the hash and incarnation of
+    // the previous one.
     let mut position = superblock.replay_position;
     let mut sequence = superblock.replay_sequence;
     let mut link = Some(superblock.replay_prev_hash);
@@ -224,7 +226,7 @@ pub(super) fn chain<'a>(
         (position, sequence, link) = (next.position, next.sequence, None);
     }
     for (file, at, sequence) in &ring.misplaced {
-        report.find(file, *at, format!("group {sequence} lies in the wrong place"));
+        report.find(file, *at, format!("group {sequence} is at the wrong position"));
     }
     let dropped = ring.groups.values().filter(|group| group.position >= position).count();
     let torn = ring.damaged.iter().any(|(file, at)| {
@@ -239,7 +241,8 @@ pub(super) fn chain<'a>(
     Chain { groups, lost }
 }
 
-/// The ring file that holds a position, as far as groups around it tell.
+/// Returns the ring file that contains `position`, inferred from nearby groups, or else the shard
+/// directory.
 fn place(ring: &Ring, shard_dir: &Path, position: u64, superblock: &Superblock) -> PathBuf {
     let generation = |position: u64| position / superblock.ring_file_bytes;
     let same = |group: &&Group| generation(group.position) == generation(position);

@@ -1,4 +1,5 @@
-//! Segments: every batch walked, its checksum, offsets and epochs (`docs/format.md` 5.1).
+//! Checks the checksum, offsets and leader epoch of every batch in a segment (`docs/format.md`
+//! 5.1).
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use crate::support::progress::Progress;
 const BLOCK: u64 = 4096;
 const HEADER_BYTES: usize = 61;
 
-/// A batch as the walk found it.
+/// The position, base offset and largest timestamp of a scanned batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Batch {
     pub(super) position: u64,
@@ -23,7 +24,7 @@ pub(super) struct Batch {
     pub(super) max_timestamp: i64,
 }
 
-/// The fields of a batch header that the walk uses; big-endian, as Kafka's batches are.
+/// The batch header fields that the scan uses. Kafka record batches are big-endian.
 pub(super) struct Header {
     pub(super) base: i64,
     pub(super) bytes: u64,
@@ -42,14 +43,15 @@ impl Header {
     }
 }
 
-/// The header, if a batch can begin here where `next` is the offset expected.
+/// Parses a batch header if it is plausible: magic 2, a valid length and a base offset of at least
+/// `next`.
 pub(super) fn header_at(bytes: &[u8], next: i64) -> Option<Header> {
     let header = header(bytes);
     let is_batch = header.magic == 2 && header.bytes >= HEADER_BYTES as u64 && header.base >= next;
     is_batch.then_some(header)
 }
 
-/// The header at the front of `bytes`, whatever it says.
+/// Parses the batch header at the start of `bytes` without validating it.
 pub(super) fn header(bytes: &[u8]) -> Header {
     let i32_at = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
     let i64_at = |at: usize| i64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
@@ -65,7 +67,7 @@ pub(super) fn header(bytes: &[u8]) -> Header {
     }
 }
 
-/// How many bytes of a partition's files will be read.
+/// Returns the total size in bytes of a partition's segments.
 pub(super) fn file_bytes(replica: &Replica) -> u64 {
     replica.recorded.segments.iter().map(|segment| u64::from(segment.length)).sum()
 }
@@ -80,7 +82,7 @@ pub(super) fn check(
     let Partition { topic, index: partition, .. } = replica.recorded;
     let dir = PathBuf::from(format!("topics/{}/{partition}", uuid_text(topic)));
     if replica.recorded.state != 1 {
-        // Its files are on their way out, and may be gone already.
+        // The partition is being deleted or moved, so its files may already be gone.
         explained.directory(&dir);
         return Ok(());
     }
@@ -98,7 +100,7 @@ pub(super) fn check(
         explained.path(&index_path);
         let file = directory.open_if_there(&path)?;
         if segment.end <= replica.recorded.log_start && segment.is_sealed && file.is_none() {
-            continue; // Deleted by retention; the next checkpoint forgets it.
+            continue; // Deleted by retention; the next checkpoint omits it.
         }
         let size = match &file {
             Some(file) => {
@@ -135,7 +137,7 @@ pub(super) fn check(
             let read = read.map_err(|error| directory.unreadable(&path, error))?;
             if read.map(crc32c::crc32c) != Some(extent.crc) {
                 let what = format!(
-                    "the journal at {at} of {} wrote other bytes here",
+                    "the data does not match the extent checksum in the journal at {at} of {}",
                     group_file.display()
                 );
                 let offsets = (extent.first, extent.next);
@@ -149,8 +151,9 @@ pub(super) fn check(
     explain_leftovers(directory, (&dir, &replica.recorded), explained, report)
 }
 
-/// A compaction that a crash interrupted leaves files behind: of a segment that never took its place,
-/// or of those that were replaced. If offsets are lost, nothing is taken for that.
+/// Accepts files left by an interrupted compaction: an output segment that was never installed, or
+/// segments that were replaced. If the partition has lost offsets, no file is accepted as a
+/// leftover.
 fn explain_leftovers(
     directory: &Directory,
     (dir, partition): (&Path, &Partition),
@@ -176,7 +179,7 @@ fn explain_leftovers(
     Ok(())
 }
 
-/// Base offset and generation of a file's stem.
+/// Parses a segment file stem into its base offset and generation.
 fn parse_stem(stem: &str) -> Option<(i64, u32)> {
     let (base, generation) = match stem.split_once('.') {
         None => (stem, 0),
@@ -186,7 +189,7 @@ fn parse_stem(stem: &str) -> Option<(i64, u32)> {
     Some((base.parse().ok().filter(|_| is_base)?, generation))
 }
 
-/// Whether the partition's numbers fit each other.
+/// Checks that the partition's recorded offsets, segments and epochs are consistent.
 fn check_record(dir: &Path, replica: &Replica, report: &mut Report) {
     let Partition { log_start, log_end, high_watermark, segments, epochs, .. } = &replica.recorded;
     if log_start > log_end {
@@ -224,7 +227,7 @@ struct Walk<'a> {
     bytes: SegmentBytes<'a>,
     /// The offset expected next.
     next: i64,
-    /// There was no batch where one should have been.
+    /// Whether the scan is in a range that should contain a batch but does not.
     in_hole: bool,
     /// The largest epoch so far in the partition.
     epoch: &'a mut i32,
@@ -265,15 +268,14 @@ impl Walk<'_> {
         if self.next < self.segment.end {
             self.report_missing(self.segment.end, length, report);
         }
-        // A sealed segment is flushed with the padding that fills its last block, or with what a
-        // truncation left there.
+        // A sealed segment's last flushed block ends in padding, or in data left by a truncation.
         let cut_off = self.is_cut_off(length);
         let cut_off = cut_off.map_err(|error| directory.unreadable(self.path, error))?;
         self.check_padding(length, self.segment.flushed.into(), cut_off, report)
             .map_err(|error| directory.unreadable(self.path, error))
     }
 
-    /// Looks for a batch at `position`.
+    /// Parses and checks the batch at `position`, if there is one.
     fn step(&mut self, position: u64, length: u64, report: &mut Report) -> std::io::Result<Step> {
         if position + HEADER_BYTES as u64 > length {
             return Ok(Step::None);
@@ -305,8 +307,8 @@ impl Walk<'_> {
             report.find_offsets(here, (header.base, after), what);
         }
         self.check_epoch(here.1, &header, report);
-        // A log that was compacted, or is a copy of one, leaves offsets out; but not where bytes are
-        // missing.
+        // Offset gaps are normal in a compacted log or its replica, so report a gap only where
+        // bytes are missing too.
         if header.base > self.next && self.in_hole {
             self.report_missing(header.base, position, report);
         }
@@ -328,12 +330,12 @@ impl Walk<'_> {
         if let Some((epoch, _)) = in_force
             && *epoch != header.epoch
         {
-            let what = format!("leader epoch {} where the journal knows {epoch}", header.epoch);
+            let what = format!("leader epoch {} where the journal records {epoch}", header.epoch);
             report.find_offsets((self.path, position), offsets, what);
         }
     }
 
-    /// Padding is zeros, except in a hole, where anything may lie.
+    /// Checks that padding is zero. Inside a hole any content is allowed.
     fn check_padding(
         &mut self,
         position: u64,
@@ -354,7 +356,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Whether a batch began behind the last one of a sealed segment, and is void.
+    /// Returns whether the bytes after a sealed segment's last batch are the start of a truncated
+    /// batch.
     fn is_cut_off(&mut self, length: u64) -> std::io::Result<bool> {
         let count = u64::from(self.segment.flushed).saturating_sub(length).min(HEADER_BYTES as u64);
         let end = self.segment.end;
@@ -362,13 +365,14 @@ impl Walk<'_> {
             Some(bytes) if bytes.len() == HEADER_BYTES => {
                 header_at(bytes, end).is_some_and(|header| header.base - end < i64::from(i32::MAX))
             }
-            // The front of its offset, at least, is what it would be.
+            // Less than a header remains, so compare only the high bytes of the base offset.
             Some(bytes) => bytes.iter().zip(end.to_be_bytes()).take(4).all(|(a, b)| *a == b),
             None => false,
         })
     }
 
-    /// Reports offsets that are in no batch, unless they are known to be lost or trimmed.
+    /// Reports offsets that no batch contains, unless they are quarantined or below the log start
+    /// offset.
     fn report_missing(&self, until: i64, position: u64, report: &mut Report) {
         let mut from = self.next;
         let mut known: Vec<(i64, i64)> = self.partition.quarantined.clone();
@@ -388,7 +392,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Reports a hole in the file; which offsets it cost is reported by what follows it.
+    /// Reports a byte range without batches. The missing offsets are reported separately.
     fn report_hole(&self, from: u64, until: u64, report: &mut Report) {
         let is_known = self
             .partition

@@ -1,4 +1,4 @@
-//! One shard's journal: superblock, checkpoint, ring, and the partitions that follow from them.
+//! Checks one shard's journal (superblock, checkpoint and ring files) and derives its partitions.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,10 +8,10 @@ use super::replay::{Replica, replay};
 use super::tree::{Explained, entries_of};
 use super::{CannotCheck, Directory, Report, checkpoint, ring, superblock};
 
-/// Old checkpoints that a crash may leave behind.
+/// How many older checkpoints a crash may leave behind.
 const CHECKPOINTS_LEFT: u64 = 16;
 
-/// Reads a shard's journal and answers its partitions as they stand at its end.
+/// Reads a shard's journal and returns the state of its partitions after replay.
 pub(super) fn read(
     directory: &Directory,
     (manifest, shard): (&Manifest, u32),
@@ -25,15 +25,15 @@ pub(super) fn read(
         return Ok(Vec::new());
     };
     if superblock.directory != manifest.uuid {
-        report.find(&path, 100, "the journal is not of the directory that the manifest names");
+        report.find(&path, 100, "the journal belongs to a different data directory than the manifest");
     }
     let recorded = if superblock.checkpoint == 0 {
         Some(Vec::new())
     } else {
         checkpoint::read(directory, (&dir, superblock.checkpoint, superblock.uuid), report)?
     };
-    // One that was begun and does not count yet, and those before, which go when a newer one counts: a crash may come in
-    // between.
+    // A crash may leave the next checkpoint, not yet referenced by the superblock, or older
+    // checkpoints that were not yet deleted.
     for number in superblock.checkpoint.saturating_sub(CHECKPOINTS_LEFT)..=superblock.checkpoint + 1
     {
         for copy in ["a", "b"] {
@@ -45,11 +45,11 @@ pub(super) fn read(
     let slots = slots(directory, &dir, explained)?;
     let ring = ring::read(directory, (&dir, &superblock), &slots, report)?;
     let chain = ring::chain(&ring, &superblock, (&dir, shard), report);
-    // Without the checkpoint nobody knows what the groups apply to.
+    // The journal groups cannot be replayed without the checkpoint.
     let Some(recorded) = recorded else { return Ok(Vec::new()) };
     let replicas = replay(directory, (shard, recorded), &chain, report)?;
     if !replicas.was_clean {
-        report.note(format!("shard {shard}: it was not shut down cleanly"));
+        report.note(format!("shard {shard}: not shut down cleanly"));
     }
     for row in &chain.lost {
         if let Some(replica) = replicas.by_log.get(&row.log) {
@@ -60,7 +60,7 @@ pub(super) fn read(
     Ok(replicas.by_log.into_values().collect())
 }
 
-/// The numbers of the shard's ring files.
+/// Lists the slot numbers of the shard's ring files.
 fn slots(
     directory: &Directory,
     dir: &Path,
@@ -78,7 +78,7 @@ fn slots(
     Ok(slots)
 }
 
-/// Reports partitions that live in two journals.
+/// Reports partitions that are live in the journals of two shards.
 pub(super) fn find_doubles(partitions: &[Replica], report: &mut Report) {
     let mut seen: BTreeMap<([u8; 16], i32), u32> = BTreeMap::new();
     for replica in partitions.iter().filter(|replica| replica.recorded.state == 1) {

@@ -1,4 +1,4 @@
-//! The superblock's four copies: where recovery starts (`docs/format.md` 2).
+//! Checks the four copies of the superblock, where recovery starts (`docs/format.md` 2).
 
 use std::path::Path;
 
@@ -9,28 +9,28 @@ const COPIES: usize = 4;
 const CRC_AT: usize = 12;
 const RING_FILE_BYTES_MIN: u64 = 16_384;
 
-/// A superblock that holds.
+/// A valid superblock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Superblock {
     pub(super) uuid: [u8; 16],
     pub(super) sequence: u64,
     pub(super) ring_file_bytes: u64,
-    /// 0: there is none.
+    /// Number of the current checkpoint; 0 if there is none.
     pub(super) checkpoint: u64,
     pub(super) replay_position: u64,
     pub(super) replay_sequence: u64,
     pub(super) replay_prev_hash: u64,
     pub(super) durable_position: u64,
     pub(super) incarnation: u32,
-    /// The directory it was made in.
+    /// UUID of the data directory in which the journal was created.
     pub(super) directory: [u8; 16],
-    /// 0: nobody counted them.
+    /// Number of ring files; 0 if not recorded.
     pub(super) ring_files: u32,
-    /// Whether zeros at the front of a ring file are damage: not if it is 0.
+    /// If nonzero, a ring file that starts with zeros is damaged.
     pub(super) ring_state: u32,
 }
 
-/// Reads all copies, reports those that do not hold, and answers the newest that does.
+/// Reads all copies, reports the invalid ones and returns the newest valid one.
 pub(super) fn read(
     directory: &Directory,
     path: &Path,
@@ -66,7 +66,7 @@ pub(super) fn read(
     Ok(newest)
 }
 
-/// Reads one copy.
+/// Parses and validates one copy.
 pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
     if !block.starts_with(b"CORELOGS") {
         return Err("this is not a superblock".to_owned());
@@ -78,7 +78,7 @@ pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
         return Err(format!("version {} is unknown", u32_at(block, 8)));
     }
     if u32_at(block, 40) != shard {
-        return Err(format!("it is shard {}'s", u32_at(block, 40)));
+        return Err(format!("it belongs to shard {}", u32_at(block, 40)));
     }
     let found = Superblock {
         uuid: block[16..32].try_into().expect("sixteen bytes"),
@@ -95,10 +95,10 @@ pub(super) fn parse(block: &[u8], shard: u32) -> Result<Superblock, String> {
         ring_state: u32_at(block, 120),
     };
     if !found.ring_file_bytes.is_power_of_two() || found.ring_file_bytes < RING_FILE_BYTES_MIN {
-        return Err(format!("a ring file size of {} is not possible", found.ring_file_bytes));
+        return Err(format!("invalid ring file size {}", found.ring_file_bytes));
     }
     if !found.replay_position.is_multiple_of(BLOCK as u64) {
-        return Err("the replay position is not at a block".to_owned());
+        return Err("the replay position is not block-aligned".to_owned());
     }
     Ok(found)
 }

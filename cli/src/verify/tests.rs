@@ -8,7 +8,7 @@ use self::fixture::{Fixture, RING_FILE_BYTES};
 use super::*;
 
 fn findings(fixture: &Fixture) -> Vec<Finding> {
-    check(fixture.dir.path()).expect("it can be read").findings
+    check(fixture.dir.path()).expect("the directory is readable").findings
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_compacted_segment_has_gaps_and_empty_batches() {
         assert!(found.iter().any(|it| it.file == name), "{at}: {found:?}");
         fixture.flip(&name, at);
     }
-    // Its last batch says how far it reaches.
+    // The last batch defines the segment's end offset, so removing it must be detected.
     let root = fixture.dir.path();
     let whole = fs::read(root.join(&name)).unwrap();
     let (mut last, mut next) = (0, 0);
@@ -101,7 +101,7 @@ fn files_of_an_interrupted_compaction_are_a_note() {
     let report = check(root).unwrap();
     assert_eq!(report.findings, []);
     assert_eq!(report.notes.len(), left.len(), "{:?}", report.notes);
-    // Nothing was compacted there.
+    // No compacted segment covers this offset, so the file is not a leftover.
     fs::write(root.join(Fixture::segment(30)), b"x").unwrap();
     let found = findings(&fixture);
     assert_eq!(found.len(), 1, "{found:?}");
@@ -188,7 +188,7 @@ fn missing_and_unexplained_files_are_found() {
     for (file, what) in removed {
         let fixture = Fixture::new();
         fs::remove_file(fixture.dir.path().join(&file)).unwrap();
-        // A ring without groups knows nothing durable, except by the superblock.
+        // Without any journal groups, only the superblock records a durable position.
         let found = findings(&fixture);
         if file.ends_with("ring-0") {
             let notes = check(fixture.dir.path()).unwrap();
@@ -212,7 +212,7 @@ fn missing_and_unexplained_files_are_found() {
     fs::create_dir(fixture.dir.path().join(".lost")).unwrap();
     fs::write(fixture.dir.path().join(".lost/x"), b"x").unwrap();
     let report = check(fixture.dir.path()).unwrap();
-    assert_eq!((report.findings.len(), report.notes.len()), (0, 1), "set aside is explained");
+    assert_eq!((report.findings.len(), report.notes.len()), (0, 1), "files in .lost are only a note");
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! Which files there may be, and which nobody explains.
+//! Tracks the files that a data directory is expected to contain and reports all others.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{CannotCheck, Directory, Report};
 
-/// Files and directories that something in the directory accounts for.
+/// The files and directories that the manifest, journals and checkpoints account for.
 #[derive(Debug, Default)]
 pub(super) struct Explained {
     paths: BTreeSet<PathBuf>,
@@ -25,13 +25,13 @@ impl Explained {
         self.paths.contains(path)
     }
 
-    /// Everything below it.
+    /// Marks everything under `path` as expected.
     pub(super) fn directory(&mut self, path: &Path) {
         self.directories.insert(path.to_owned());
     }
 }
 
-/// The names in a directory; none if it is not there.
+/// Lists the names in a directory, sorted. Returns an empty list if it does not exist.
 pub(super) fn entries_of(directory: &Directory, path: &Path) -> Result<Vec<String>, CannotCheck> {
     let unreadable = |error| directory.unreadable(path, error);
     let entries = match std::fs::read_dir(directory.root.join(path)) {
@@ -47,7 +47,7 @@ pub(super) fn entries_of(directory: &Directory, path: &Path) -> Result<Vec<Strin
     Ok(names)
 }
 
-/// Reports every file that nothing explains. What was moved to `.lost` and `.stray` is counted.
+/// Reports every unexpected file. Entries in `.lost` and `.stray` are only counted.
 pub(super) fn find_unexplained(
     directory: &Directory,
     explained: &Explained,

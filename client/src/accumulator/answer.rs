@@ -1,26 +1,28 @@
-//! What the broker's answer to a batch means for it.
+//! Decides what to do with a batch, given the broker's response.
 
 use protocol::error_code::ErrorCode;
 
-/// What became of a batch that was to be sent.
+/// The result of one attempt to send a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// It is in the log; or, with acks 0, it was handed to the network.
+    /// The batch was appended to the log or, with acks=0, written to the socket.
     Appended(Delivered),
-    /// The broker refused it, with its explanation if it gave one.
+    /// The broker returned an error code, with an optional message.
     Refused(ErrorCode, Option<String>),
-    /// The connection ended, or time ran out, between sending and the answer: nobody knows.
+    /// The connection closed or the request timed out, so the batch may or may not have been
+    /// written.
     Lost,
-    /// It never left: no leader is known, or no connection could be made.
+    /// The batch was not sent, because the leader is unknown or unreachable.
     NotSent,
 }
 
-/// Where a batch landed.
+/// The offset and append time of a delivered batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Delivered {
-    /// The first record's offset; `None` if the broker did not say (acks 0, or a repetition it no longer remembers).
+    /// The first record's offset. `None` with acks=0, or for a duplicate whose offset the broker no
+    /// longer has.
     pub(crate) base_offset: Option<i64>,
-    /// The broker's time in milliseconds, if the topic uses append time.
+    /// The broker's timestamp in Unix milliseconds, if the topic uses `LogAppendTime`.
     pub(crate) log_append_time_ms: Option<i64>,
 }
 
@@ -29,45 +31,46 @@ pub(crate) struct Delivered {
 pub(super) enum Verdict {
     /// Report success.
     Deliver(Delivered),
-    /// Send it again.
+    /// Resend the batch.
     Retry(Retry),
-    /// The broker has lost sight of this producer: send it again under a new epoch.
+    /// The broker has no state for this producer: resend the batch under a new epoch.
     Renumber,
-    /// Cut it in two and send both.
+    /// Split the batch in two and send both halves.
     Split,
-    /// Give it up.
+    /// Fail the batch permanently.
     GiveUp(ErrorCode),
 }
 
-/// How to send a batch again.
+/// How to retry a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Retry {
-    /// It may be in the log already.
+    /// Whether the failed attempt may have written the batch.
     pub(super) is_uncertain: bool,
-    /// The leader may have moved.
+    /// Whether the leader may have changed.
     pub(super) must_refresh: bool,
-    /// Without a pause and without counting as a failure: it only came too early.
+    /// Retry without backoff and without counting a failure: the batch only arrived before its
+    /// predecessors.
     pub(super) at_once: bool,
 }
 
 impl Retry {
-    /// Surely not written, after a pause.
+    /// A retry with backoff, for a batch that was certainly not written.
     pub(super) const PAUSED: Self =
         Self { is_uncertain: false, must_refresh: false, at_once: false };
 }
 
-/// What the slot knows about the batch.
+/// A batch's position among its partition's incomplete batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// When it was sent it was the oldest of its partition that was not done.
+    /// The batch was the oldest incomplete one when it was sent.
     First,
-    /// Older ones were still to be delivered then.
+    /// Older batches were still incomplete when it was sent.
     Later,
-    /// An older one was given up, so this one's number can no longer be accepted.
+    /// An older batch failed permanently, so the broker cannot accept this batch's sequence number.
     BehindHole,
 }
 
-/// Decides. `divisible` says that the batch holds more than one record.
+/// Decides how to handle `response`. `divisible` is whether the batch has more than one record.
 pub(super) fn verdict(answer: &Answer, standing: Standing, divisible: bool) -> Verdict {
     use ErrorCode as Code;
     let lost = Retry { is_uncertain: true, must_refresh: true, at_once: false };
@@ -78,7 +81,8 @@ pub(super) fn verdict(answer: &Answer, standing: Standing, divisible: bool) -> V
         Answer::Refused(code, _) => *code,
     };
     match code {
-        // A repetition the broker recognises only by its number: it is in the log.
+        // The broker detected a duplicate by its sequence number, so the batch is already in the
+        // log.
         Code::DuplicateSequenceNumber => {
             Verdict::Deliver(Delivered { base_offset: None, log_append_time_ms: None })
         }
@@ -87,16 +91,17 @@ pub(super) fn verdict(answer: &Answer, standing: Standing, divisible: bool) -> V
         }
         Code::UnknownProducerId | Code::InvalidProducerEpoch => Verdict::Renumber,
         Code::MessageTooLarge | Code::RecordListTooLarge if divisible => Verdict::Split,
-        // The markers of the transaction before are still being written.
+        // The previous transaction's markers are still being written.
         Code::ConcurrentTransactions => Verdict::Retry(Retry::PAUSED),
-        // Decided before anything was written.
+        // The broker returns these errors before appending anything.
         Code::NotEnoughReplicas
         | Code::UnknownTopicOrPartition
         | Code::UnknownTopicId
         | Code::LeaderNotAvailable
         | Code::CorruptMessage
         | Code::ThrottlingQuotaExceeded => Verdict::Retry(Retry { is_uncertain: false, ..lost }),
-        // A leader may say so after it had appended: while waiting for its replicas, or for its disk.
+        // Other retriable errors can occur after the append, while the leader waits for its
+        // replicas or its disk.
         code if code.retriable() => Verdict::Retry(lost),
         code => Verdict::GiveUp(code),
     }

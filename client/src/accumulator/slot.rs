@@ -1,4 +1,5 @@
-//! One partition's batches: open, waiting and in flight, always in the order in which records were accepted.
+//! One partition's open, queued and in-flight batches, kept in the order in which records were
+//! accepted.
 
 mod outcome;
 
@@ -8,46 +9,47 @@ use super::{Action, BatchId, Identity, Nanos, Placed, Shared, SlotId};
 use crate::draft::{Built, Draft};
 use crate::record::Record;
 
-/// When a slot is looked at, and how.
+/// The inputs of one [`Slot::drain`] call.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Turn {
     pub(super) now: Nanos,
     pub(super) closing: bool,
 }
 
-/// See the file's first line.
+/// The batches of one partition.
 ///
-/// Unless `recovering` is set, the batches in flight are exactly the first of the queue.
+/// Unless `recovering` is set, the in-flight batches are a prefix of the queue.
 #[derive(Debug)]
 pub(super) struct Slot<C> {
     pub(super) id: SlotId,
-    /// Whether it stands in the accumulator's list of slots to look at.
+    /// Whether the slot is in the accumulator's `ready` queue.
     pub(super) is_ready: bool,
-    /// Its entry among the accumulator's timers.
+    /// The slot's wake-up time in the accumulator's `timers`.
     pub(super) wake: Option<Nanos>,
     open: Option<Open<C>>,
     queue: VecDeque<Batch<C>>,
     in_flight: usize,
-    /// Something failed: send nothing until everything is back and its time has come.
+    /// Set after a failure: nothing is sent until all in-flight batches have a result and the
+    /// backoff has elapsed.
     recovering: Option<Recovery>,
-    /// Failures in a row.
+    /// Number of consecutive failures.
     attempts: u32,
-    /// Who the numbered batches are from.
+    /// The producer id and epoch that the assigned sequence numbers belong to.
     identity: Option<Identity>,
     next_sequence: i32,
-    /// A numbered batch was given up.
+    /// Whether a batch with a sequence number has failed permanently.
     hole: bool,
     flush: bool,
 }
 
-/// A pause in sending. Batches that fail together are one failure and share one pause.
+/// A retry backoff. Batches that fail together count as one failure and share one backoff.
 #[derive(Debug, Clone, Copy)]
 struct Recovery {
     not_before: Nanos,
     has_paused: bool,
 }
 
-/// The batch that takes records.
+/// The batch that records are being appended to.
 #[derive(Debug)]
 struct Open<C> {
     draft: Draft,
@@ -57,27 +59,27 @@ struct Open<C> {
     charged_bytes: usize,
 }
 
-/// A batch that takes no more records.
+/// A closed batch, queued or in flight.
 #[derive(Debug)]
 struct Batch<C> {
     id: BatchId,
-    /// The id it was accepted under; another one only after a split.
+    /// The id of the original batch; differs from `id` only after a split.
     origin: BatchId,
     built: Built,
     completion: C,
-    /// Its first record's place among those of the completion; more than 0 only after a split.
+    /// Index of this batch's first record in `completion`; nonzero only after a split.
     first: u32,
     since: Nanos,
     charged_bytes: usize,
     in_flight: bool,
     sequence: Option<i32>,
-    /// Later batches that were delivered before it. They count as in flight: a broker that holds more than
-    /// `in_flight_max` batches after this one no longer recognises its repetition.
+    /// Number of later batches delivered before this one. They count as in flight, because the
+    /// broker cannot detect a duplicate once `in_flight_max` newer batches follow it.
     overtaken_by: usize,
-    /// Nothing older was undelivered when it was last sent. It counts then and not when the answer comes: after a
-    /// change of leader, answers of two brokers may overtake each other.
+    /// Whether this was the oldest incomplete batch when it was last sent. Recorded at send time,
+    /// because responses from two brokers can be reordered after a leader change.
     was_first: bool,
-    /// It was sent, and no answer said that it was not written.
+    /// Whether an earlier attempt may have written the batch.
     is_uncertain: bool,
     last_error: Option<(protocol::error_code::ErrorCode, Option<String>)>,
 }
@@ -100,7 +102,7 @@ impl<C: Clone + Default> Slot<C> {
         }
     }
 
-    /// Takes a record in; says whether the slot must be looked at.
+    /// Appends a record. The returned flag is whether the slot needs to be polled.
     pub(super) fn append(
         &mut self,
         now: Nanos,
@@ -130,7 +132,7 @@ impl<C: Clone + Default> Slot<C> {
         (placed, is_full || opened)
     }
 
-    /// Does what can be done now; answers when to look again although nothing happens before.
+    /// Expires and sends the batches that are due. Returns when the slot must next be polled.
     pub(super) fn drain(
         &mut self,
         turn: Turn,
@@ -172,13 +174,13 @@ impl<C: Clone + Default> Slot<C> {
         self.in_flight == 0 || self.in_flight + overtaken_by < shared.policy.in_flight_max
     }
 
-    /// Forgets what happened under an earlier identity.
+    /// Resets the sequence and retry state for a new producer id or epoch.
     pub(super) fn begin(&mut self) {
         (self.identity, self.next_sequence, self.hole) = (None, 0, false);
         (self.recovering, self.attempts) = (None, 0);
     }
 
-    /// Marks the open batch as due; says whether there is one.
+    /// Marks the open batch as ready to send. Returns whether there is one.
     pub(super) fn flush(&mut self) -> bool {
         self.flush = self.open.is_some();
         self.flush
@@ -218,7 +220,7 @@ impl<C: Clone + Default> Slot<C> {
         });
     }
 
-    /// Sends the first waiting batch; `false` when it has to wait for a producer id.
+    /// Sends the first queued batch. Returns `false` if it must wait for a producer id.
     fn send_next(&mut self, shared: &Shared, actions: &mut Vec<Action<C>>) -> bool {
         let batch = &mut self.queue[self.in_flight];
         debug_assert!(!batch.in_flight, "the batches in flight are the first of the queue");

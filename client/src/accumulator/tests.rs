@@ -33,7 +33,7 @@ fn identity() -> Identity {
     Identity { id: ProducerId::new(9).unwrap(), epoch: ProducerEpoch::ZERO }
 }
 
-/// A machine with one partition, and a plain log of what it said.
+/// An accumulator with one partition, and a record of the actions that it emitted.
 struct Scene {
     machine: Machine,
     slot: SlotId,
@@ -57,7 +57,7 @@ impl Scene {
         Ok(placed.index)
     }
 
-    /// One record in a batch of its own, sent if the machine wants to.
+    /// Appends one record as its own batch and polls.
     fn batch(&mut self) {
         self.append(b"v").unwrap();
         self.machine.flush();
@@ -105,16 +105,16 @@ impl Scene {
         self.take_sent().iter().map(|sent| sent.1).collect()
     }
 
-    /// Lets time pass until the machine wants to be looked at.
+    /// Advances time to the next wake-up and polls.
     fn wait(&mut self) {
-        self.now = self.machine.wake_at().expect("something is waited for").max(self.now);
+        self.now = self.machine.wake_at().expect("a timer is pending").max(self.now);
         self.poll();
     }
 
     fn outcomes(&self) -> Vec<&'static str> {
         let name = |outcome: &Result<Delivered, SendError>| match outcome {
             Ok(_) => "ok",
-            Err(SendError::Refused { .. }) => "refused",
+            Err(SendError::Refused { .. }) => "rejected",
             Err(SendError::Expired { .. }) => "expired",
             Err(SendError::Uncertain) => "uncertain",
             Err(_) => "other",
@@ -145,7 +145,7 @@ fn a_batch_waits_for_the_linger_time_or_until_it_is_full() {
     let counts: Vec<u32> = scene.take_sent().iter().map(|sent| sent.3).collect();
     assert!(
         counts.len() == 1 && counts[0] > 3,
-        "a full batch leaves at once, the rest waits: {counts:?}"
+        "only the full batch is sent immediately: {counts:?}"
     );
 }
 
@@ -189,13 +189,13 @@ fn records_sent_to_one_partition_keep_their_order_when_the_first_of_five_is_refu
         assert_eq!(
             scene.sent,
             [],
-            "nothing leaves before everything is back and the pause is over"
+            "nothing is sent until all responses arrive and the backoff ends"
         );
     }
     assert!(scene.refreshes > 0, "the leader moved");
     scene.wait();
     let again = scene.take_sent();
-    assert_eq!(again[..5], sent[..], "the same batches with the same numbers");
+    assert_eq!(again[..5], sent[..], "the same batches with the same sequence numbers");
     for (place, sent) in again.iter().enumerate() {
         scene.answer(sent.0, appended(place as i64));
     }
@@ -220,7 +220,7 @@ fn a_lost_connection_repeats_everything_in_flight_in_order() {
     scene.answer(sent[2].0, appended(12));
     let offsets: Vec<_> =
         scene.done.iter().map(|(_, _, outcome)| outcome.as_ref().unwrap().base_offset).collect();
-    assert_eq!(offsets, [Some(10), None, Some(12)], "a repetition is a success");
+    assert_eq!(offsets, [Some(10), None, Some(12)], "a duplicate counts as delivered");
 }
 
 #[test]
@@ -260,11 +260,11 @@ fn a_batch_refused_for_good_leaves_a_hole_that_the_next_epoch_fills() {
     scene.refuse(sent[2].0, ErrorCode::OutOfOrderSequenceNumber);
     let again = scene.take_sent();
     let numbers: Vec<_> = again.iter().map(|sent| (sent.1, sent.2)).collect();
-    assert_eq!(numbers, [(0, 1), (1, 1)], "numbered anew under the next epoch");
+    assert_eq!(numbers, [(0, 1), (1, 1)], "sequence numbers restart under the next epoch");
     for sent in again {
         scene.answer(sent.0, appended(0));
     }
-    assert_eq!(scene.outcomes(), ["refused", "ok", "ok"]);
+    assert_eq!(scene.outcomes(), ["rejected", "ok", "ok"]);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn behind_a_hole_nothing_is_sent_twice_whose_fate_is_unknown() {
     scene.answer(sent[2].0, Answer::NotSent);
     scene.wait();
     assert_eq!(scene.take_sequences(), [0]);
-    assert_eq!(scene.outcomes(), ["refused", "uncertain"]);
+    assert_eq!(scene.outcomes(), ["rejected", "uncertain"]);
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn the_oldest_batch_out_of_order_means_that_the_broker_lost_records_and_is_told(
     scene.batch();
     let sent = scene.take_sent();
     scene.refuse(sent[0].0, ErrorCode::OutOfOrderSequenceNumber);
-    assert_eq!(scene.outcomes(), ["refused"]);
+    assert_eq!(scene.outcomes(), ["rejected"]);
     scene.batch();
     assert_eq!(scene.take_sent().iter().map(|sent| (sent.1, sent.2)).collect::<Vec<_>>(), [(0, 1)]);
 }
@@ -311,11 +311,11 @@ fn an_answer_that_comes_late_does_not_make_a_batch_the_oldest() {
     scene.batch();
     scene.batch();
     let sent = scene.take_sent();
-    // The second went to a new leader and came too early; meanwhile the old leader took the first.
+    // The second batch reached the new leader before the first, which the old leader had appended.
     scene.answer(sent[0].0, appended(0));
     scene.refuse(sent[1].0, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(scene.outcomes(), ["ok"]);
-    assert_eq!(scene.take_sent(), [sent[1]], "sent again with its number");
+    assert_eq!(scene.take_sent(), [sent[1]], "resent with the same sequence number");
 }
 
 #[test]
@@ -325,14 +325,14 @@ fn a_batch_that_waits_is_never_more_than_five_behind() {
         scene.batch();
     }
     let sent = scene.take_sent();
-    // All but the first are delivered; its own answer was an error after it had been written.
+    // All batches but the first are acknowledged. The first was written but gets an error.
     for sent in &sent[1..] {
         scene.answer(sent.0, appended(0));
     }
-    assert_eq!(scene.take_sent(), [], "one more, and the broker would not know the first again");
+    assert_eq!(scene.take_sent(), [], "another batch would push the first out of the deduplication window");
     scene.refuse(sent[0].0, ErrorCode::RequestTimedOut);
     scene.wait();
-    assert_eq!(scene.take_sent(), [sent[0]], "alone, because four came after it already");
+    assert_eq!(scene.take_sent(), [sent[0]], "resent alone, because four later batches were delivered");
     scene.answer(sent[0].0, appended(0));
     assert_eq!(scene.take_sequences(), [5]);
 }
@@ -424,7 +424,7 @@ fn a_batch_too_large_for_its_topic_is_split_until_it_fits() {
                 scene.refuse(later, ErrorCode::OutOfOrderSequenceNumber);
             }
         } else {
-            assert_eq!(i64::from(sequence), offset, "numbers stay as they were");
+            assert_eq!(i64::from(sequence), offset, "a split keeps the sequence numbers");
             scene.answer(batch, appended(offset));
             offset += 1;
         }
@@ -463,7 +463,7 @@ fn giving_everything_up_tells_every_record_once() {
     scene.note(actions);
     assert_eq!(scene.outcomes(), ["uncertain", "other"]);
     scene.answer(sent[0].0, appended(0));
-    assert_eq!(scene.done.len(), 2, "a late answer changes nothing");
+    assert_eq!(scene.done.len(), 2, "a late response is ignored");
     assert_eq!(scene.machine.used_bytes(), 0);
 }
 

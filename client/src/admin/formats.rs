@@ -1,40 +1,45 @@
-//! The level of the cluster's formats, and raising it.
+//! Reads and raises the cluster's format level, which is exposed as a feature flag (KIP-584).
 
 use protocol::error_code::ErrorCode;
 
 use super::Admin;
 use crate::error::ClientError;
 
-/// Which formats a cluster uses.
+/// The version level of a cluster's on-disk and inter-node formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Formats {
-    /// The level that counts for all members.
+    /// The finalized level, which all nodes use.
     pub level: i16,
-    /// The newest that the broker knows which was asked.
+    /// The highest level that the queried broker supports.
     pub known: i16,
 }
 
 impl Admin {
-    /// The level that the cluster's formats are at; `None` if its release knows of none.
+    /// Returns the cluster's format level (ApiVersions), or `None` if the broker's release has no
+    /// format levels.
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers.
+    /// [`ClientError::Channel`] if no broker responds.
     pub async fn formats(&self) -> Result<Option<Formats>, ClientError> {
         self.peer().await?.formats().await
     }
 
-    /// Has the cluster use the formats of `level` from now on, for ever.
+    /// Raises the cluster's format level to `level` (UpdateFeatures, KIP-584). This cannot be
+    /// undone.
     ///
     /// # Errors
-    /// [`ClientError`], if a member does not know them, for example.
+    /// [`ClientError::Rejected`] if a node does not support `level` or the principal is not
+    /// authorized.
     pub async fn finalize_formats(&self, level: i16) -> Result<(), ClientError> {
         self.peer().await?.raise_formats(level, false).await
     }
 
-    /// Why the cluster cannot use the formats of `level` yet; `None` if it can.
+    /// Checks whether the format level can be raised to `level`, without changing it. Returns the
+    /// reason if it cannot, or `None` if it can.
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers, or it does not tell this to everybody.
+    /// [`ClientError::Channel`] if no broker responds; [`ClientError::Rejected`] if the principal
+    /// is not authorized.
     pub async fn formats_hindered(&self, level: i16) -> Result<Option<String>, ClientError> {
         match self.peer().await?.raise_formats(level, true).await {
             Ok(()) => Ok(None),

@@ -1,4 +1,5 @@
-//! Groups: who is in them, how far consumer groups have read, and setting that anew. For share groups see `shares.rs`.
+//! Admin operations on groups: list, describe, delete, and read or reset consumer offsets. For
+//! share groups, see `shares.rs`.
 
 use std::collections::BTreeSet;
 
@@ -8,80 +9,83 @@ use super::Admin;
 use crate::dialect::Peer;
 use crate::error::ClientError;
 
-/// A group in a list.
+/// A group as returned by [`Admin::list_groups`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its name.
+    /// The group id.
     pub id: String,
-    /// What kind of work is shared: `consumer`, `connect`, `sr` or any other word; empty if it only has offsets.
+    /// The protocol type, such as `consumer`, `connect` or `sr`. Empty if the group only stores
+    /// offsets.
     pub protocol_type: String,
-    /// Its state, such as `Stable` or `Empty`; empty from brokers that do not say.
+    /// The group state, such as `Stable` or `Empty`. Empty if the broker does not report it.
     pub state: String,
-    /// `classic`, `consumer` or `share`; empty from brokers that do not say.
+    /// The group type, such as `classic`, `consumer` or `share`. Empty if the broker does not
+    /// report it.
     pub kind: String,
 }
 
-/// Which protocol the members of a group speak.
+/// The rebalance protocol that a group uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupKind {
-    /// They share the work out among themselves.
+    /// The classic protocol, in which a member computes the assignment.
     Classic,
-    /// The broker gives each partition to one of them (KIP-848).
+    /// The consumer protocol, in which the broker assigns each partition to one member (KIP-848).
     Consumer,
-    /// Each gets records of its own, also of the same partition (KIP-932).
+    /// A share group, whose members consume individual records from shared partitions (KIP-932).
     Share,
-    /// They run an application of Kafka Streams, and the broker gives each task to one of them (KIP-1071).
+    /// A Kafka Streams group, in which the broker assigns tasks to members (KIP-1071).
     Streams,
 }
 
-/// A group from near.
+/// A group's state and members, as returned by [`Admin::describe_group`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupView {
-    /// Its name.
+    /// The group id.
     pub id: String,
-    /// Which protocol its members speak.
+    /// The rebalance protocol that the group uses.
     pub kind: GroupKind,
-    /// Its state.
+    /// The group state, such as `Stable` or `Empty`.
     pub state: String,
-    /// What kind of work is shared.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// How it is shared, if the group is stable.
+    /// The name of the assignor. May be empty unless the group is stable.
     pub protocol: String,
-    /// Its members.
+    /// The current members.
     pub members: Vec<GroupMember>,
 }
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// The name by which a static member comes back.
+    /// The `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<String>,
-    /// What the client calls itself.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The IP address that the member connects from.
     pub host: String,
-    /// The partitions that it reads, by topic and number.
+    /// The assigned partitions, as (topic, partition index).
     pub partitions: Vec<(String, i32)>,
 }
 
-/// How far a group has read a partition.
+/// A group's offset in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOffset {
-    /// The topic.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// The next offset to read.
     pub offset: i64,
 }
 
 impl Admin {
-    /// Every group of the cluster, by name.
+    /// Lists the groups of all brokers, sorted by id (ListGroups).
     ///
     /// # Errors
-    /// [`ClientError`] if a broker does not answer, or speaks only the native protocol.
+    /// [`ClientError::Channel`] if any broker does not respond; [`ClientError::Config`] over the
+    /// native protocol.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let mut groups = Vec::new();
         for broker in self.describe_cluster().await?.brokers {
@@ -96,24 +100,26 @@ impl Admin {
         Ok(groups)
     }
 
-    /// A group's state and members, whichever protocol it speaks.
+    /// Returns the state and members of a classic, consumer, share or streams group (DescribeGroups
+    /// and its per-type counterparts).
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`ErrorCode::GroupIdNotFound`].
+    /// [`ClientError::Rejected`] with [`ErrorCode::GroupIdNotFound`] if the group does not exist.
     pub async fn describe_group(&self, group: &str) -> Result<GroupView, ClientError> {
         self.while_loading(async || self.home(group).await?.describe_group(group).await).await
     }
 
-    /// How far a group has read, by topic and partition.
+    /// Returns a consumer group's committed offsets, sorted by topic and partition (OffsetFetch).
     ///
     /// # Errors
-    /// [`ClientError`] if the group's broker does not answer.
+    /// [`ClientError`] if the group coordinator is unavailable or rejects the request.
     pub async fn group_offsets(&self, group: &str) -> Result<Vec<GroupOffset>, ClientError> {
         self.offsets_of(group, None).await
     }
 
-    /// The same. If partitions are named, transactions that commit offsets of these are waited for: whoever goes on where the
-    /// group stands would read again what such a transaction has dealt with.
+    /// Like [`Self::group_offsets`]. If `parts` is given, fetches only those partitions and waits
+    /// for pending transactional commits to them (KIP-447), so that a consumer does not reprocess
+    /// their records.
     pub(crate) async fn offsets_of(
         &self,
         group: &str,
@@ -127,10 +133,12 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Sets how far a group has read; offsets of one topic stand together. They are on disk when this returns.
+    /// Sets a consumer group's committed offsets (OffsetCommit). Entries of the same topic must be
+    /// adjacent. The offsets are durable when this returns.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`ErrorCode::UnknownMemberId`] while the group has members.
+    /// [`ClientError::Rejected`] with [`ErrorCode::UnknownMemberId`] if the group has active
+    /// members.
     pub async fn set_group_offsets(
         &self,
         group: &str,
@@ -140,21 +148,23 @@ impl Admin {
         self.while_loading(ask).await
     }
 
-    /// Forgets a group and how far it has read.
+    /// Deletes a group and its offsets (DeleteGroups).
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`ErrorCode::NonEmptyGroup`] or [`ErrorCode::GroupIdNotFound`].
+    /// [`ClientError::Rejected`] with [`ErrorCode::NonEmptyGroup`] if the group has members, or
+    /// [`ErrorCode::GroupIdNotFound`] if it does not exist.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         self.while_loading(async || self.home(group).await?.delete_group(group).await).await
     }
 
-    /// The broker that a group lives on.
+    /// Returns a connection to the group coordinator of `group`.
     pub(crate) async fn home(&self, group: &str) -> Result<Peer, ClientError> {
         let broker = self.peer().await?.find_group(group).await?;
         self.cluster.peer(broker).await
     }
 
-    /// Asks again while the home of a group or transaction is being loaded, has moved, or ends an earlier transaction.
+    /// Retries `attempt` until `metadata_timeout` while a group or transaction coordinator is
+    /// loading, has moved, or is completing an earlier transaction.
     pub(crate) async fn while_loading<T>(
         &self,
         ask: impl AsyncFn() -> Result<T, ClientError>,
@@ -172,7 +182,8 @@ impl Admin {
     }
 }
 
-/// Whether an error only says that whoever is in charge of a group, a transaction or the cluster is not ready yet, or has moved.
+/// Returns whether `error` means that the group coordinator, transaction coordinator or controller
+/// has moved or is temporarily unable to serve the request.
 pub(crate) fn has_no_home(error: &ClientError) -> bool {
     matches!(
         error,

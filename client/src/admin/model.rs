@@ -1,24 +1,24 @@
-//! What an administrator says and hears.
+//! Argument and result types of the admin client's topic, configuration and offset operations.
 
 use protocol::ids::TopicId;
 
 /// A topic to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name: 1 to 249 of letters, digits, `.`, `_` and `-`.
+    /// The topic name: 1 to 249 ASCII alphanumerics, `.`, `_` or `-`.
     pub name: String,
-    /// How many partitions; `None` is the cluster's default.
+    /// The number of partitions; `None` uses the cluster's default.
     pub partitions: Option<i32>,
-    /// How many copies of each; `None` is the cluster's default.
+    /// The number of replicas per partition; `None` uses the cluster's default.
     pub replication_factor: Option<i16>,
-    /// Settings by Kafka's names.
+    /// Topic settings as (name, value), using Kafka's names such as `retention.ms`.
     pub configs: Vec<(String, String)>,
-    /// Only checks whether it could be created.
+    /// Whether to validate the request without creating the topic.
     pub validate_only: bool,
 }
 
 impl NewTopic {
-    /// A topic with the cluster's defaults.
+    /// Describes a topic called `name` with the cluster's defaults.
     pub fn named(name: &str) -> Self {
         Self { name: name.to_owned(), ..Self::default() }
     }
@@ -29,13 +29,13 @@ impl NewTopic {
         Self { partitions: Some(count), ..self }
     }
 
-    /// Sets the number of copies.
+    /// Sets the replication factor.
     #[must_use]
     pub fn replication_factor(self, count: i16) -> Self {
         Self { replication_factor: Some(count), ..self }
     }
 
-    /// Adds a setting.
+    /// Adds a topic setting, such as `retention.ms`.
     #[must_use]
     pub fn config(mut self, name: &str, value: &str) -> Self {
         self.configs.push((name.to_owned(), value.to_owned()));
@@ -43,47 +43,48 @@ impl NewTopic {
     }
 }
 
-/// One change of a setting.
+/// A change to one setting of a topic, broker or group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// Gives the setting (first) a value (second).
+    /// Sets the setting with the given name (first field) to a value (second field).
     Set(String, String),
-    /// Takes the topic's own value away, so that the default counts again.
+    /// Removes the named setting's override, so that its default applies.
     Reset(String),
 }
 
-/// One setting and where its value comes from.
+/// A setting, its value and the source of that value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Kafka's name of it.
+    /// Kafka's name of the setting, such as `retention.ms`.
     pub name: String,
-    /// Its value; `None` if it has none or is a secret.
+    /// The value; `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Who set it.
+    /// Where the value comes from.
     pub source: ConfigSource,
-    /// It cannot be changed while the broker runs.
+    /// Whether the setting cannot be changed at runtime.
     pub is_read_only: bool,
-    /// Its value is a secret and not told.
+    /// Whether the value is a secret that the broker does not return.
     pub is_sensitive: bool,
 }
 
-/// Who set a setting's value.
+/// Where a setting's value comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// The topic has its own.
+    /// An override on the topic.
     Topic,
-    /// The group has its own.
+    /// An override on the group.
     Group,
-    /// The brokers' configuration.
+    /// The static or dynamic broker configuration.
     Broker,
-    /// Nobody: it is the built-in default.
+    /// The built-in default.
     Default,
-    /// The broker named a source that this client does not know.
+    /// A source that this client does not recognize.
     Unknown,
 }
 
 impl ConfigSource {
-    /// By its number in the answer to DescribeConfigs, which both protocols use.
+    /// Converts the `config_source` code of a DescribeConfigs response. The native protocol uses
+    /// the same codes.
     pub(crate) fn from_code(code: i16) -> Self {
         match code {
             1 => Self::Topic,
@@ -95,39 +96,39 @@ impl ConfigSource {
     }
 }
 
-/// One topic in a list.
+/// A topic as returned by [`crate::Admin::list_topics`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicListing {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero from a cluster that has none.
+    /// The topic id (KIP-516); zero if the cluster does not support topic ids.
     pub id: TopicId,
-    /// Whether it belongs to the system itself.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partition_count: usize,
 }
 
-/// Which offset of a partition is wanted.
+/// Selects the offset that [`crate::Admin::list_offset`] looks up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// The oldest record's that is still there.
+    /// The log start offset: the oldest record that has not been deleted.
     Earliest,
-    /// One after the newest record's.
+    /// The high watermark: the offset after the newest readable record.
     Latest,
-    /// The same for readers of committed records only: where the first open transaction begins, if one is open.
+    /// The last stable offset: the start of the first open transaction, or else the high watermark.
     LatestCommitted,
-    /// That of the record with the largest timestamp.
+    /// The offset of the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// That of the first record at this time or later, in milliseconds since 1970 UTC.
+    /// The offset of the first record with at least this timestamp, in Unix milliseconds.
     Timestamp(i64),
 }
 
-/// An offset that was found.
+/// The result of [`crate::Admin::list_offset`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
-    /// The offset; `None` if no record answers the question.
+    /// The offset; `None` if no record matches the query.
     pub offset: Option<i64>,
-    /// The timestamp of the record at it, in milliseconds since 1970; `None` for the two ends.
+    /// The record's timestamp in Unix milliseconds; `None` for earliest and latest queries.
     pub timestamp_ms: Option<i64>,
 }

@@ -1,4 +1,4 @@
-//! Where replicas are, how large they are, and moving them.
+//! Admin operations on the coordinator quorum, partition sizes, reassignments and leader elections.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,75 +6,77 @@ use std::time::Duration;
 use super::Admin;
 use crate::error::ClientError;
 
-/// How long a broker may take to say how large its logs are.
+/// How long to wait for each broker's DescribeLogDirs response.
 const SIZES_WITHIN: Duration = Duration::from_secs(3);
 
-/// A partition by topic and number.
+/// A partition, as (topic name, partition index).
 pub type Place = (String, i32);
 
-/// A member of the quorum behind the cluster's metadata.
+/// A coordinator in the Raft quorum that stores the cluster metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumMember {
-    /// Its number.
+    /// The coordinator id.
     pub id: i32,
-    /// Whether it is the controller.
+    /// Whether this coordinator is the Raft leader, and therefore the controller.
     pub leads: bool,
-    /// One that does not vote is still catching up.
+    /// Whether this coordinator is a voter. A non-voter is still catching up.
     pub votes: bool,
-    /// Up to where its copy of the metadata goes; -1 if nobody knows.
+    /// The end offset of this coordinator's copy of the metadata log; -1 if unknown.
     pub end: i64,
 }
 
-/// A partition that is moving.
+/// A partition reassignment in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moving {
-    /// Which one.
+    /// The partition being reassigned.
     pub place: Place,
-    /// Brokers that are to hold it, and do not have all of it yet.
+    /// Ids of the brokers that are being added as replicas.
     pub adding: Vec<i32>,
-    /// Brokers that let go of it then.
+    /// Ids of the brokers whose replicas are removed when the reassignment completes.
     pub removing: Vec<i32>,
 }
 
 impl Admin {
-    /// Who stands behind the cluster's metadata.
+    /// Returns the coordinators of the metadata quorum (DescribeQuorum, KIP-595).
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers, or the cluster does not say.
+    /// [`ClientError`] if no broker responds, no controller is elected in time, or the request is
+    /// rejected.
     pub async fn describe_quorum(&self) -> Result<Vec<QuorumMember>, ClientError> {
-        // While another controller is elected, nobody can say.
+        // Retry while a controller election is in progress.
         self.while_loading(async || self.peer().await?.describe_quorum().await).await
     }
 
-    /// Has a coordinator that runs at this host and port join the quorum. It votes as soon as it has the whole metadata:
-    /// [`Self::describe_quorum`] shows it.
+    /// Adds the running coordinator at `address` (host, port) to the quorum (AddRaftVoter,
+    /// KIP-853). It becomes a voter once it has caught up; see [`Self::describe_quorum`].
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers, or the controller refuses.
+    /// [`ClientError`] if no broker responds or the controller rejects the change.
     pub async fn add_coordinator(&self, id: i32, address: (&str, u16)) -> Result<(), ClientError> {
         self.peer().await?.add_coordinator(id, address).await
     }
 
-    /// Has a coordinator leave the quorum.
+    /// Removes a coordinator from the quorum (RemoveRaftVoter, KIP-853).
     ///
     /// # Errors
-    /// As [`Self::add_coordinator`].
+    /// [`ClientError`] if no broker responds or the controller rejects the change.
     pub async fn remove_coordinator(&self, id: i32) -> Result<(), ClientError> {
         self.peer().await?.remove_coordinator(id).await
     }
 
-    /// The size in bytes of every partition: of its largest replica, as far as brokers answer soon.
+    /// Returns the size in bytes of each partition's largest replica (DescribeLogDirs). Brokers
+    /// that fail or take more than 3 seconds are skipped.
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers.
+    /// [`ClientError`] if the list of brokers cannot be fetched.
     pub async fn partition_bytes(&self) -> Result<BTreeMap<Place, u64>, ClientError> {
         let mut sizes: BTreeMap<Place, u64> = BTreeMap::new();
         for broker in self.describe_cluster().await?.brokers {
             let asked = async { self.cluster.peer(broker.id).await?.log_bytes().await };
             let answer = self.cluster.world().timeout(SIZES_WITHIN, asked).await;
-            // One that has just gone may still be named; what it has others have, too.
+            // A broker that just failed may still be listed. Other replicas report its partitions.
             let Ok(Ok(logs)) = answer else {
-                tracing::info!(broker = broker.id, "a broker does not say what it holds");
+                tracing::info!(broker = broker.id, "broker did not report its log sizes; skipping it");
                 continue;
             };
             for (place, bytes) in logs {
@@ -85,35 +87,40 @@ impl Admin {
         Ok(sizes)
     }
 
-    /// Partitions that are moving to other brokers now.
+    /// Lists the partition reassignments in progress (ListPartitionReassignments, KIP-455).
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers.
+    /// [`ClientError`] if no broker responds or the request is rejected.
     pub async fn moving(&self) -> Result<Vec<Moving>, ClientError> {
         self.peer().await?.moving().await
     }
 
-    /// Gives partitions to other brokers, each to those listed, the preferred leader first; `None` stops a move that is
-    /// under way. Returns when the moves have begun; see [`Admin::moving`].
+    /// Starts partition reassignments (AlterPartitionReassignments, KIP-455). Each entry gives the
+    /// new replicas' broker ids, preferred leader first; `None` cancels a reassignment. Returns
+    /// without waiting for completion; see [`Admin::list_reassignments`].
     ///
     /// # Errors
-    /// The first partition that is refused; the others move all the same.
+    /// [`ClientError::Rejected`] for the first rejected partition. The other reassignments still
+    /// start.
     pub async fn reassign(&self, moves: &[(Place, Option<Vec<i32>>)]) -> Result<(), ClientError> {
         self.peer().await?.reassign(moves).await
     }
 
-    /// Has the preferred replica lead every partition that another one leads. Answers how many have changed.
+    /// Runs a preferred leader election for all partitions (ElectLeaders, KIP-460). Returns the
+    /// number of partitions whose leader changed.
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers.
+    /// [`ClientError`] if no broker responds or an election is rejected.
     pub async fn elect_preferred(&self) -> Result<usize, ClientError> {
         self.peer().await?.elect(None).await
     }
 
-    /// Has any replica that lives lead these partitions, which nobody leads. Committed records that it lacks are lost.
+    /// Runs an unclean election for the given leaderless partitions (ElectLeaders, KIP-460): any
+    /// live replica may be elected, and committed records that it lacks are lost. Returns the
+    /// number of leaders elected.
     ///
     /// # Errors
-    /// The first partition that is refused.
+    /// [`ClientError::Rejected`] for the first partition whose election fails.
     pub async fn elect_unclean(&self, places: &[Place]) -> Result<usize, ClientError> {
         self.peer().await?.elect(Some(places)).await
     }

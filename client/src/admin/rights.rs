@@ -1,4 +1,4 @@
-//! Rules that say who may do what.
+//! Admin operations on ACLs (KIP-140).
 
 use metadata::acl::{Acl, AclFilter};
 
@@ -6,29 +6,30 @@ use super::Admin;
 use crate::error::ClientError;
 
 impl Admin {
-    /// The rules that fit a filter.
+    /// Returns the ACLs that match `filter`, sorted (DescribeAcls).
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`SecurityDisabled`](protocol::ErrorCode::SecurityDisabled) where there are none because
-    /// everybody may do everything.
+    /// [`ClientError::Rejected`] with [`SecurityDisabled`](protocol::ErrorCode::SecurityDisabled)
+    /// if authorization is not enabled.
     pub async fn list_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let mut acls = self.peer().await?.list_acls(filter).await?;
         acls.sort_unstable();
         Ok(acls)
     }
 
-    /// Adds rules; those that are there stay as they are.
+    /// Creates ACLs (CreateAcls). Creating an existing ACL has no effect.
     ///
     /// # Errors
-    /// The first rule that is refused; the others count all the same.
+    /// [`ClientError::Rejected`] for the first rejected ACL. The others are still created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), ClientError> {
         self.peer().await?.create_acls(acls).await
     }
 
-    /// Removes the rules that fit any of these filters, and answers which they were.
+    /// Deletes the ACLs that match any of `filters` and returns them (DeleteAcls).
     ///
     /// # Errors
-    /// The first filter that is refused; the others have removed theirs.
+    /// [`ClientError::Rejected`] for the first rejected filter. The other filters still take
+    /// effect.
     pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, ClientError> {
         self.peer().await?.delete_acls(filters).await
     }

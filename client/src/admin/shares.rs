@@ -1,37 +1,40 @@
-//! Share groups: how far they have come, what their members have in flight, and setting that anew.
+//! Admin operations on share groups (KIP-932): offsets, in-flight records and group settings.
 
 use protocol::native::configs::Resource;
 
 use super::{Admin, ConfigChange, ConfigEntry, ConfigSource, GroupOffset, accept};
 use crate::error::ClientError;
 
-/// How far a share group has come in a partition.
+/// A share group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareOffset {
-    /// The topic.
+    /// The topic name.
     pub topic: String,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
-    /// Everything below is finished; `None` if the group has never read of it.
+    /// The share-partition start offset, below which all records are finished. `None` if the group
+    /// has never read the partition.
     pub start: Option<i64>,
-    /// How many records are not finished yet; `None` if the group has never read of it.
+    /// The number of unfinished records. `None` if the group has never read the partition.
     pub lag: Option<i64>,
-    /// How many of them members have now. This and what follows is `None` from brokers of other makes.
+    /// The number of records currently acquired by members. This and the following fields are
+    /// Corelog extensions and are `None` for other brokers.
     pub acquired: Option<i64>,
-    /// For how long the one has been held that was handed out or renewed first; `None` if none is.
+    /// Milliseconds since the oldest lock was acquired or renewed; `None` if no record is acquired.
     pub acquired_for_ms: Option<i64>,
-    /// How many are given up and not yet copied to the dead letters.
+    /// The number of records waiting to be copied to the dead-letter topic.
     pub archiving: Option<i64>,
 }
 
-/// The kind of resource that a group is.
+/// Kafka's config resource type for groups.
 const GROUP: u8 = 32;
 
 impl Admin {
-    /// How far a share group has come, by topic and partition.
+    /// Returns a share group's progress, sorted by topic and partition (DescribeShareGroupOffsets).
+    /// The list is empty if the group does not exist.
     ///
     /// # Errors
-    /// [`ClientError::Refused`]. A group that is not there has no offsets.
+    /// [`ClientError::Rejected`] if the broker returns an error for the group or any partition.
     pub async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
         let ask = async || self.home(group).await?.share_offsets(group).await;
         let mut offsets = self.while_loading(ask).await?;
@@ -41,10 +44,12 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Has a share group go on from these offsets; those of one topic stand together. They are on disk when this returns.
+    /// Sets a share group's start offsets (AlterShareGroupOffsets). Entries of the same topic must
+    /// be adjacent. The offsets are durable when this returns.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`crate::ErrorCode::NonEmptyGroup`] while it has members.
+    /// [`ClientError::Rejected`] with [`crate::ErrorCode::NonEmptyGroup`] if the group has active
+    /// members.
     pub async fn set_share_offsets(
         &self,
         group: &str,
@@ -54,10 +59,11 @@ impl Admin {
         self.while_loading(ask).await
     }
 
-    /// A group's settings, all of them.
+    /// Returns all settings of a group, including defaults (DescribeConfigs).
     ///
     /// # Errors
-    /// [`ClientError::Refused`].
+    /// [`ClientError::Rejected`] if the broker returns an error, for example because the principal
+    /// is not authorized.
     pub async fn describe_group_configs(
         &self,
         group: &str,
@@ -67,11 +73,13 @@ impl Admin {
         described.map_err(|it| ClientError::Refused { code: it.error, message: it.message })
     }
 
-    /// Changes single settings of a group, which need not exist yet; the others stay as they are. Every broker that answers
-    /// knows them when this returns.
+    /// Sets or resets the given settings of a group, which need not exist yet
+    /// (IncrementalAlterConfigs). Then waits, for at most `metadata_timeout`, until every reachable
+    /// broker has applied them.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with [`crate::ErrorCode::InvalidConfig`].
+    /// [`ClientError::Rejected`] with [`crate::ErrorCode::InvalidConfig`] if a name or value is
+    /// invalid.
     pub async fn alter_group_configs(
         &self,
         group: &str,
@@ -82,7 +90,7 @@ impl Admin {
         let (world, config) = (self.cluster.world(), self.cluster.config());
         let deadline = world.now() + config.metadata_timeout;
         for broker in self.cluster.refresh_view().await?.brokers {
-            // One that is away hears of them before it serves again.
+            // Skip unreachable brokers: they apply the change before they serve clients again.
             while world.now() < deadline
                 && let Ok(peer) = self.cluster.peer(broker.id).await
                 && let Ok(Ok(entries)) = peer.describe_configs(resource).await

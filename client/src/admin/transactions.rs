@@ -1,4 +1,4 @@
-//! Transactions: which there are, where they stand, and ending those that nobody else ends.
+//! Admin operations on transactions: list, describe and abort (KIP-664).
 
 use std::collections::BTreeMap;
 
@@ -7,58 +7,60 @@ use super::placement::Place;
 use crate::dialect::Peer;
 use crate::error::ClientError;
 
-/// A transactional id in a list.
+/// A transactional id as returned by [`Admin::list_transactions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionListing {
     /// The transactional id.
     pub id: String,
-    /// Kafka's word for where it stands, such as `Ongoing` or `CompleteCommit`.
+    /// Kafka's name of the transaction state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
-    /// Its producer.
+    /// The current producer id.
     pub producer_id: i64,
 }
 
-/// A transactional id from near.
+/// The state of a transactional id, as returned by [`Admin::describe_transaction`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionView {
     /// The transactional id.
     pub id: String,
-    /// Kafka's word for where it stands.
+    /// Kafka's name of the transaction state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
-    /// Its producer.
+    /// The current producer id.
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// After how long its transactions are aborted, in milliseconds.
+    /// The transaction timeout in milliseconds.
     pub timeout_ms: i32,
-    /// When its open transaction began, in milliseconds since 1970 UTC.
+    /// The start time of the open transaction in Unix milliseconds, if there is one.
     pub began_ms: Option<i64>,
-    /// The partitions that are part of it, and have not heard yet how it ended.
+    /// The partitions in the transaction that do not have its commit or abort marker yet.
     pub partitions: Vec<Place>,
 }
 
-/// A transaction as a partition sees it: open, whatever its coordinator says.
+/// A transaction that is open in a partition, regardless of its state in the transaction
+/// coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// The partition.
+    /// The partition in which the transaction is open.
     pub place: Place,
-    /// Who writes.
+    /// The producer id.
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
-    /// The epoch of the coordinator that ended its last one; 0 if none did.
+    /// The transaction coordinator epoch in the producer's last marker; 0 if there is none.
     pub coordinator_epoch: i32,
-    /// Where it begins. Readers of committed records see nothing from here on.
+    /// The transaction's first offset. `read_committed` consumers cannot read from this offset on.
     pub start_offset: i64,
-    /// When the producer wrote last, in milliseconds since 1970 UTC.
+    /// The timestamp of the producer's last write, in Unix milliseconds.
     pub last_ms: i64,
 }
 
 impl Admin {
-    /// Every transactional id of the cluster.
+    /// Lists the transactional ids of all brokers, sorted by id (ListTransactions).
     ///
     /// # Errors
-    /// [`ClientError`] if a broker does not answer, or speaks only the native protocol.
+    /// [`ClientError::Channel`] if any broker does not respond; [`ClientError::Config`] over the
+    /// native protocol.
     pub async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         let mut all = Vec::new();
         for broker in self.describe_cluster().await?.brokers {
@@ -69,21 +71,22 @@ impl Admin {
         Ok(all)
     }
 
-    /// Where a transactional id stands.
+    /// Returns the state of a transactional id (DescribeTransactions).
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with `TransactionalIdNotFound`.
+    /// [`ClientError::Rejected`] with `TransactionalIdNotFound` if the id does not exist.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionView, ClientError> {
         let ask = async || self.transaction_home(id).await?.describe_transaction(id).await;
         self.while_loading(ask).await
     }
 
-    /// Aborts the open transaction of a transactional id, if there is one, and fences its producer.
+    /// Aborts the open transaction of a transactional id, if there is one, and fences its producer
+    /// (InitProducerId).
     ///
     /// # Errors
-    /// As [`Self::describe_transaction`].
+    /// [`ClientError::Rejected`] with `TransactionalIdNotFound` if the id does not exist.
     pub async fn abort_transaction(&self, id: &str) -> Result<(), ClientError> {
-        // Who never began must not begin by this.
+        // Describe first, because InitProducerId would create an id that does not exist.
         let timeout_ms = self.describe_transaction(id).await?.timeout_ms;
         let ask = async || {
             let home = self.transaction_home(id).await?;
@@ -92,10 +95,12 @@ impl Admin {
         self.while_loading(ask).await
     }
 
-    /// What is open in partitions, as their leaders see it.
+    /// Returns the transactions that are open in the partitions of `topic`, according to their
+    /// leaders (DescribeProducers).
     ///
     /// # Errors
-    /// [`ClientError::NoSuchTopic`], or a leader that does not answer.
+    /// [`ClientError::NoSuchTopic`] if the topic does not exist; [`ClientError::NoLeader`] or
+    /// [`ClientError::Channel`] if a leader is missing or unreachable.
     pub async fn open_transactions(
         &self,
         topic: &str,
@@ -116,10 +121,12 @@ impl Admin {
         Ok(open)
     }
 
-    /// Aborts a transaction in one partition only. It is for what hangs: a transaction that its coordinator has forgotten.
+    /// Writes an abort marker to a single partition (WriteTxnMarkers). Use this only for a hanging
+    /// transaction, one that its transaction coordinator no longer tracks.
     ///
     /// # Errors
-    /// [`ClientError::Refused`], or a leader that does not answer.
+    /// [`ClientError::Rejected`] if the leader rejects the marker; [`ClientError::NoLeader`] or
+    /// [`ClientError::Channel`] if the leader is missing or unreachable.
     pub async fn abort_hanging(&self, open: &OpenTransaction) -> Result<(), ClientError> {
         let (topic, partition) = open.place.clone();
         let view = self.cluster.topic(&topic).await?;
@@ -128,7 +135,7 @@ impl Admin {
         self.cluster.peer(leader).await?.abort_hanging(open).await
     }
 
-    /// The broker that coordinates the transactions of an id.
+    /// Returns a connection to the transaction coordinator of `id`.
     async fn transaction_home(&self, id: &str) -> Result<Peer, ClientError> {
         let broker = self.peer().await?.find_transaction(id).await?;
         self.cluster.peer(broker).await

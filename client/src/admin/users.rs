@@ -1,4 +1,4 @@
-//! Users who log in by a password.
+//! Admin operations on SCRAM credentials (KIP-554).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use security::secret::Secret;
 use super::Admin;
 use crate::error::ClientError;
 
-/// What a broker is told of a new password: enough to check it, hashed here.
+/// A salted password to send to the broker. The plain password is never sent.
 pub(crate) struct NewCredential {
     pub(crate) mechanism: ScramMechanism,
     pub(crate) salt: Vec<u8>,
@@ -17,18 +17,19 @@ pub(crate) struct NewCredential {
 }
 
 impl Admin {
-    /// The users by name, and the mechanisms that each has a credential for.
+    /// Returns each user's name and SCRAM mechanisms (DescribeUserScramCredentials).
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers, or this one does not say.
+    /// [`ClientError`] if no broker responds or the request is rejected.
     pub async fn list_users(&self) -> Result<BTreeMap<String, Vec<&'static str>>, ClientError> {
         self.peer().await?.list_users().await
     }
 
-    /// Gives a user this password, whether he had one or not. It is hashed here, for SCRAM with either hash.
+    /// Creates or replaces a user's SCRAM-SHA-256 and SCRAM-SHA-512 credentials
+    /// (AlterUserScramCredentials). The password is salted and hashed locally.
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers, or the controller refuses.
+    /// [`ClientError`] if no broker responds or the controller rejects the change.
     pub async fn set_password(&self, user: &str, password: &Secret) -> Result<(), ClientError> {
         let new = ScramMechanism::ALL.map(|mechanism| {
             let salt = scram::new_salt();
@@ -38,10 +39,12 @@ impl Admin {
         self.peer().await?.set_credentials(user, &new).await
     }
 
-    /// Takes all credentials from a user. His connections end soon after.
+    /// Deletes all credentials of a user (AlterUserScramCredentials). Corelog closes the user's
+    /// connections shortly afterwards.
     ///
     /// # Errors
-    /// [`ClientError`] if no broker answers, the user does not exist, or the controller refuses.
+    /// [`ClientError`] if no broker responds, the user does not exist, or the controller rejects
+    /// the change.
     pub async fn remove_user(&self, user: &str) -> Result<(), ClientError> {
         self.peer().await?.remove_user(user).await
     }

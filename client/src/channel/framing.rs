@@ -1,18 +1,21 @@
-//! Where one answer ends and which request it belongs to, in both dialects; every length is bounded here.
+//! Response framing and correlation ids for both wire protocols. All frame lengths are
+//! bounds-checked here.
 
 use protocol::native;
 
-/// How a peer's bytes are cut into answers.
+/// How a peer's byte stream is split into responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// Length (4 bytes, big-endian), correlation id (4 bytes), then the rest. In request order.
+    /// A 4-byte big-endian length, a 4-byte correlation id, then the rest. Responses are in request
+    /// order.
     Kafka {
-        /// The largest answer accepted.
+        /// Maximum response size in bytes.
         bytes_max: usize,
     },
-    /// Native frames: a prefix with length, correlation id and checksum. In any order.
+    /// Native frames, with a prefix of length, correlation id and checksum. Responses may be in any
+    /// order.
     Native {
-        /// The largest answer accepted.
+        /// Maximum response size in bytes.
         bytes_max: usize,
     },
 }
@@ -21,7 +24,8 @@ const KAFKA_PREFIX_BYTES: usize = 4;
 const KAFKA_CORRELATION_BYTES: usize = 4;
 
 impl Framing {
-    /// The size of the first frame in `buffer` with its prefix, as soon as that can be told.
+    /// Returns the size of the first frame in `buffer`, including its prefix, or `None` if the
+    /// prefix is incomplete.
     pub(super) fn frame_bytes(self, buffer: &[u8]) -> Result<Option<usize>, String> {
         match self {
             Self::Kafka { bytes_max } => {
@@ -31,13 +35,13 @@ impl Framing {
                 let length = i32::from_be_bytes(*prefix);
                 match usize::try_from(length) {
                     Ok(bytes) if bytes < KAFKA_CORRELATION_BYTES => {
-                        Err(format!("an answer of {bytes} bytes"))
+                        Err(format!("a response of {bytes} bytes is too short"))
                     }
                     Ok(bytes) if bytes <= bytes_max => Ok(Some(KAFKA_PREFIX_BYTES + bytes)),
                     Ok(bytes) => Err(format!(
-                        "an answer of {bytes} bytes where at most {bytes_max} are accepted"
+                        "a response of {bytes} bytes exceeds the limit of {bytes_max}; the port may use TLS or another protocol"
                     )),
-                    Err(_) => Err(format!("an answer of {length} bytes")),
+                    Err(_) => Err(format!("invalid response length {length}")),
                 }
             }
             Self::Native { bytes_max } => {
@@ -46,7 +50,8 @@ impl Framing {
         }
     }
 
-    /// Where the payload of the first frame in `buffer` begins, if it has one and as soon as that can be told.
+    /// Returns the payload offset of the first frame in `buffer`, if it has a payload and enough of
+    /// it has arrived.
     pub(super) fn payload_at(self, buffer: &[u8]) -> Option<usize> {
         match self {
             Self::Kafka { .. } => None,
@@ -54,7 +59,7 @@ impl Framing {
         }
     }
 
-    /// Which request a whole frame answers.
+    /// Returns the correlation id of a complete response frame.
     pub(super) fn correlation(self, frame: &[u8]) -> Result<i32, String> {
         match self {
             Self::Kafka { .. } => {
@@ -65,15 +70,15 @@ impl Framing {
             Self::Native { .. } => {
                 let frame = native::Frame::parse(frame).map_err(|error| error.to_string())?;
                 if !frame.is_answer() {
-                    return Err("a request, where only answers may come".to_owned());
+                    return Err("received a request instead of a response".to_owned());
                 }
                 i32::try_from(frame.correlation())
-                    .map_err(|_large| format!("an answer to no request ({})", frame.correlation()))
+                    .map_err(|_large| format!("a response matches no request ({})", frame.correlation()))
             }
         }
     }
 
-    /// Whether answers may overtake each other.
+    /// Returns whether responses may arrive out of order.
     pub(super) fn is_unordered(self) -> bool {
         match self {
             Self::Kafka { .. } => false,

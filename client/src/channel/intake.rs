@@ -1,7 +1,7 @@
-//! What has arrived and is not a whole answer yet.
+//! Buffers received bytes until they form a complete response.
 //!
-//! A large answer with a payload has memory of its own, in which the payload lies as it would on the disk: a log that
-//! takes its batches over keeps them there instead of copying them.
+//! A large response with a payload gets its own buffer, in which the payload is block-aligned as on
+//! disk. A follower's log can then keep those batches without copying them.
 
 use std::io;
 
@@ -11,17 +11,18 @@ use security::stream::Receiver;
 
 use super::framing::Framing;
 
-/// How much is read at once when no large answer is under way.
+/// Read size when no large response is being received.
 const READ_BYTES: usize = 64 << 10;
-/// The same behind a large answer: probably the next one is large as well, and this much of it will be moved.
+/// Read size after a large response. The next one is probably large too, and these bytes would have
+/// to be copied.
 const READ_BYTES_MIN: usize = 4 << 10;
-/// An answer of this size has memory of its own.
+/// Responses of at least this size get their own buffer.
 const LARGE_BYTES: usize = 256 << 10;
 
 /// A connection's receive buffer.
 pub(super) struct Intake {
     buffer: BytesMut,
-    /// The answer under way, if it has memory of its own; the buffer is empty then.
+    /// The large response being received, if any; `buffer` is empty in that case.
     large: Option<Frame>,
     was_large: bool,
 }
@@ -31,7 +32,7 @@ impl Intake {
         Self { buffer: BytesMut::new(), large: None, was_large: false }
     }
 
-    /// Takes the next whole answer out; if there is none, makes room for what is missing of it.
+    /// Removes the next complete response. If there is none, reserves space for the missing bytes.
     pub(super) fn take(
         &mut self,
         world: &World,
@@ -66,7 +67,7 @@ impl Intake {
         Ok(None)
     }
 
-    /// Receives what has arrived; 0 is the end.
+    /// Reads from the connection. Returns the number of bytes read, or 0 at end of stream.
     pub(super) async fn read(&mut self, receiver: &mut Receiver) -> io::Result<usize> {
         match &mut self.large {
             Some(large) => {
@@ -78,7 +79,7 @@ impl Intake {
         }
     }
 
-    /// Whether nothing of the next answer has arrived.
+    /// Returns whether no bytes of the next response have arrived.
     pub(super) fn is_empty(&self) -> bool {
         self.large.is_none() && self.buffer.is_empty()
     }

@@ -10,7 +10,7 @@ const KAFKA: Framing = Framing::Kafka { bytes_max: 100 };
 
 #[test]
 fn an_answers_length_is_bounded_before_anything_is_read() {
-    // What has arrived, and the frame's size: `None` for not yet known, 0 for refused.
+    // Received bytes and the expected frame size: `None` if not yet known, 0 if rejected.
     let cases: [(&[u8], Option<usize>); 7] = [
         (&[], None),
         (&[0, 0, 0], None),
@@ -33,7 +33,7 @@ fn garbage_is_no_native_frame() {
     assert!(native.correlation(&[7; 64]).is_err());
 }
 
-/// A fetch's answer with so many bytes of batches.
+/// Encodes a native fetch response with `batch_bytes` bytes of payload.
 fn answer(correlation: u64, batch_bytes: usize) -> Vec<u8> {
     let outcome = Outcome {
         partition: TopicPartition { topic: TopicId::new([7; 16]), index: PartitionIndex::ZERO },
@@ -66,7 +66,7 @@ fn large_answers_have_memory_in_which_their_batches_lie_as_on_disk() {
         let listener = listener.await.unwrap();
         world.spawn(TaskClass::Serve, async move {
             let (_, mut sender) = listener.accept().await.unwrap().split();
-            // Pieces end anywhere, in a frame's prefix as well.
+            // Writes end at arbitrary positions, including inside frame prefixes.
             for piece in stream.chunks(33_333) {
                 sender.send_all(piece).await.unwrap();
             }
@@ -84,8 +84,8 @@ fn large_answers_have_memory_in_which_their_batches_lie_as_on_disk() {
             }
         }
     });
-    let found = found.expect("the peer ends");
-    assert!(found == answers, "they differ");
+    let found = found.expect("the peer closes the connection");
+    assert!(found == answers, "received frames differ from those sent");
     for (frame, bytes) in found.iter().zip(sizes).filter(|(_, bytes)| *bytes >= 300_000) {
         let payload = native::Frame::parse(frame).unwrap().payload();
         assert_eq!((payload.len(), payload.as_ptr().addr() % BLOCK_BYTES), (bytes, 0));

@@ -1,4 +1,4 @@
-//! What a fetch brought: batches checked and unpacked once, then read without copying.
+//! Fetched records. Batches are validated and decompressed once, then read without copying.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use crate::call::Aborted;
 #[cfg(test)]
 mod tests;
 
-/// The most that one batch may be after decompression. A broker accepts batches of a few MiB at most; this leaves
-/// room for those that compress very well, and none for a bomb.
+/// Maximum decompressed size of a batch. Brokers accept batches of a few MiB, so this allows high
+/// compression ratios but stops decompression bombs.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
 /// Records of one partition, in offset order.
@@ -24,34 +24,34 @@ pub struct Fetched {
     pub(super) topic: Rc<str>,
     pub(super) partition: i32,
     batches: Vec<Unpacked>,
-    /// Records before it were fetched because their batch was, and are not shown.
+    /// The fetch offset. Earlier records in the first batch are skipped.
     from: i64,
 }
 
 #[derive(Debug, Clone)]
 struct Unpacked {
-    /// The whole batch, of which only the header is used when it is compressed.
+    /// The whole batch as received. If it is compressed, only its header is used.
     batch: Bytes,
-    /// Its records, decompressed.
+    /// The batch's records, decompressed.
     records: Bytes,
 }
 
-/// One record, borrowed from what was fetched.
+/// A record borrowed from a fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordView<'a> {
     /// The topic's name.
     pub topic: &'a str,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// The record's offset.
     pub offset: i64,
-    /// Its timestamp in milliseconds since 1970; -1 if it has none.
+    /// The timestamp in Unix milliseconds; -1 if the record has none.
     pub timestamp_ms: i64,
-    /// Its key.
+    /// The key; `None` if it is null.
     pub key: Option<&'a [u8]>,
-    /// Its value; `None` is a tombstone.
+    /// The value; `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: Headers<'a>,
 }
 
@@ -61,7 +61,7 @@ impl Fetched {
         &self.topic
     }
 
-    /// The partition.
+    /// Returns the partition index.
     pub fn partition(&self) -> i32 {
         self.partition
     }
@@ -86,23 +86,24 @@ impl Fetched {
     }
 }
 
-/// What the records bytes of an answer hold.
+/// The parsed records of one partition in a fetch response.
 #[derive(Debug)]
 pub(crate) struct Parsed {
-    /// `None` if there is nothing to show: only control batches and aborted transactions, or no whole batch.
+    /// `None` if there are no visible records: only control batches and aborted transactions, or no
+    /// complete batch.
     pub(crate) fetched: Option<Fetched>,
-    /// What it takes in memory.
+    /// Memory used by `fetched`, in bytes.
     pub(crate) bytes: usize,
     /// The offset after the last whole batch; `None` without a whole batch.
     pub(crate) next: Option<i64>,
-    /// The first batch alone is larger than the answer.
+    /// Whether even the first batch was truncated by the fetch size.
     pub(crate) is_cut: bool,
 }
 
-/// Takes an answer apart. `from` is the offset that was asked for.
+/// Validates and decompresses the batches of one partition. `from` is the fetch offset.
 ///
 /// # Errors
-/// What is wrong with a batch, and nothing of what came before it.
+/// Fails if any batch is invalid; earlier valid batches are then discarded too.
 pub(crate) fn parse(
     (topic, partition): (&Rc<str>, i32),
     (records, aborted): (&Bytes, &[Aborted]),
@@ -132,12 +133,12 @@ pub(crate) fn parse(
     Ok(Parsed { fetched, bytes, next, is_cut })
 }
 
-/// Tells the records of aborted transactions from others, batch by batch: one begins at the offset that the broker
-/// names, and ends with its marker.
+/// Identifies the batches of aborted transactions. Each starts at an offset listed by the broker
+/// and ends at its abort marker.
 struct Hidden {
-    /// The first of them stands last.
+    /// Aborted transactions not yet reached, in descending order of first offset.
     to_come: Vec<Aborted>,
-    /// Whose records belong to one here.
+    /// Producer ids that are inside an aborted transaction at the current offset.
     open: BTreeSet<i64>,
 }
 
@@ -148,7 +149,8 @@ impl Hidden {
         Self { to_come, open: BTreeSet::new() }
     }
 
-    /// Whether the next batch belongs to one.
+    /// Returns whether `batch` belongs to an aborted transaction. Call it for every batch, in
+    /// order.
     fn covers(&mut self, batch: &CheckedBatch<'_>) -> bool {
         let header = batch.header();
         let end = header.base_offset() + i64::from(batch.offset_count());
@@ -166,7 +168,8 @@ impl Hidden {
     }
 }
 
-/// The size of the first batch if it is whole. A broker may cut the last one off.
+/// Returns the size of the first batch, or `None` if it is incomplete. A broker may truncate the
+/// last batch of a response.
 fn whole_batch_bytes(bytes: &[u8]) -> Result<Option<usize>, String> {
     let Some(header) = BatchHeader::peek(bytes) else { return Ok(None) };
     let length =
@@ -186,7 +189,7 @@ fn unpack(batch: Bytes, checked: &CheckedBatch<'_>) -> Result<Unpacked, String> 
             .map_err(|error| error.to_string())?
             .into(),
     };
-    // Looked at once here, so that reading them cannot fail.
+    // Validate all records now, so that iterating over them later cannot fail.
     for record in Records::new(checked.header(), &records) {
         record.map_err(|error| error.to_string())?;
     }

@@ -1,4 +1,5 @@
-//! The task behind a consumer: one question to each broker at a time, for all partitions that it leads.
+//! The consumer's fetch task. Keeps at most one request in flight per broker, covering all
+//! partitions that the broker leads.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,18 +15,18 @@ use crate::cluster::Missing;
 use crate::error::{ClientError, ConsumeError};
 use crate::view::TopicView;
 
-/// A question to one broker.
+/// The offset lookups and fetches to send to one broker.
 #[derive(Default)]
 struct Question {
     lookups: Vec<(PartId, Generation, OffsetPart)>,
     fetches: Vec<(PartId, Generation, FetchPart)>,
 }
 
-/// Partitions in one question, at most; brokers bound them too.
+/// Maximum number of partitions per request; brokers have a limit too.
 const PARTS_MAX: usize = 2_048;
 
 impl Shared {
-    /// Keeps every broker busy that has something we want.
+    /// Sends requests whenever partitions need them, until the consumer is dropped.
     pub(super) async fn run(self: Rc<Self>) {
         while !self.is_closed.get() {
             let ask_at = self.ask();
@@ -33,7 +34,7 @@ impl Shared {
             match ask_at {
                 Some(at) => {
                     let pause = Nanos::new(at).since(self.world().now());
-                    // An elapsed time is as good as a wake-up.
+                    // A timeout and a wake-up are handled the same way.
                     let _elapsed = self.world().timeout(pause, woken).await.is_err();
                 }
                 None => woken.await,
@@ -41,14 +42,15 @@ impl Shared {
         }
     }
 
-    /// Puts a question to every leader that has none of ours; answers when to look again although nothing happens.
+    /// Sends a request to each leader that has work and no request in flight. Returns when the next
+    /// retry is due, if any.
     fn ask(self: &Rc<Self>) -> Option<u64> {
         let now = self.world().now().get();
         let mut questions: BTreeMap<i32, Question> = BTreeMap::new();
         let mut ask_at: Option<u64> = None;
         let count = self.positions.borrow().len();
         let mut views: BTreeMap<Rc<str>, Option<Rc<TopicView>>> = BTreeMap::new();
-        // Beginning with another one each time, so that a question that is full leaves nobody out for ever.
+        // Rotate the first partition, so that full requests do not starve any partition.
         let turn = self.turn.get();
         self.turn.set(turn.wrapping_add(1));
         for id in (0..count).map(|step| PartId((turn + step) % count)) {
@@ -95,7 +97,7 @@ impl Shared {
         ask_at
     }
 
-    /// Asks who leads a topic's partitions now, unless that is being asked already.
+    /// Refreshes a topic's metadata in the background, unless a refresh is already running.
     fn refresh(self: &Rc<Self>, topic: &Rc<str>) {
         if !self.refreshing.borrow_mut().insert(Rc::clone(topic)) {
             return;
@@ -114,7 +116,7 @@ impl Shared {
         });
     }
 
-    /// Puts a question to a broker and takes the answers in.
+    /// Sends the lookups and fetches to a broker and processes the responses.
     async fn put(&self, leader: i32, question: Question) {
         let peer = match self.cluster.peer(leader).await {
             Ok(peer) => peer,
@@ -166,7 +168,7 @@ impl Shared {
             match found {
                 None => self.fail(*id, *generation, ErrorCode::NetworkException),
                 Some(found) if found.error.is_error() => self.fail(*id, *generation, found.error),
-                // No record is that young: go on with what comes next.
+                // No record is at or after the timestamp, so start at the end of the partition.
                 Some(found) if found.offset < 0 && asked.timestamp >= 0 => {
                     self.positions.borrow_mut().redirect(*id, *generation, Seek::Latest);
                 }
@@ -211,7 +213,7 @@ impl Shared {
             }
         };
         if parsed.is_cut {
-            // A broker that clips even the first batch: ask for more of it.
+            // The broker truncated even the first batch, so double the fetch size.
             let mut parts = self.parts.borrow_mut();
             let bytes_max = &mut parts[id.0].bytes_max;
             *bytes_max = bytes_max.saturating_mul(2).min(i32::MAX / 2);

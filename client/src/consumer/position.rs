@@ -1,70 +1,71 @@
-//! Where a consumer stands in each of its partitions: what must be looked up, what may be fetched, what is buffered.
+//! Tracks a consumer's position in each partition: offset lookups, fetch offsets and buffered data.
 //!
-//! A pure state machine. `T` is what the caller buffers per answer (batches of records); the machine knows only how
-//! many bytes it holds and which offset follows it.
+//! This is a pure state machine. `T` is the data buffered per response; only its size in bytes and
+//! the offset after it are used here.
 
 use std::collections::VecDeque;
 
 use crate::accumulator::Nanos;
 
-/// Where to start, or go on, reading a partition.
+/// A position at which to start or resume consuming a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seek {
-    /// At the oldest record that is still there.
+    /// The log start offset: the oldest record that has not been deleted.
     Earliest,
-    /// After the newest record: only what is written from now on.
+    /// The end of the partition, so that only new records are consumed.
     Latest,
     /// At this offset.
     Offset(i64),
-    /// At the first record whose timestamp, in milliseconds since 1970 UTC, is this or later; after the newest record
-    /// if there is none.
+    /// The first record with at least this timestamp, in Unix milliseconds, or the end of the
+    /// partition if there is none.
     Timestamp(i64),
 }
 
-/// What to do when an offset is not in the partition (any more).
+/// What a consumer does when its fetch offset is out of range, like Kafka's `auto.offset.reset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OutOfRange {
-    /// Go on at the oldest record.
+    /// Reset to the log start offset.
     #[default]
     Earliest,
-    /// Go on after the newest record.
+    /// Reset to the end of the partition.
     Latest,
-    /// Report [`crate::ConsumeError::OutOfRange`]; nothing is read until the next seek.
+    /// Report [`crate::ConsumeError::OutOfRange`] and stop fetching the partition until the next
+    /// seek.
     Fail,
 }
 
-/// One partition's place among those assigned.
+/// The index of an assigned partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartId(pub(crate) usize);
 
-/// Tells an answer to the current question from one to an earlier question.
+/// A per-partition counter, incremented on each seek, that identifies stale responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Generation(u32);
 
-/// What a partition needs next.
+/// The request that a partition needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Ask which offset `seek` means.
+    /// Resolve `seek` to an offset with ListOffsets.
     Lookup { seek: Seek, generation: Generation },
     /// Fetch from `offset`.
     Fetch { offset: i64, generation: Generation },
 }
 
-/// What a fetch of one partition brought.
+/// The result of a successful fetch of one partition.
 #[derive(Debug)]
 pub(crate) struct Arrival<T> {
-    /// What to hand on, with its bytes; `None` when nothing (new) was there.
+    /// The data to buffer and its size in bytes; `None` if there were no visible records.
     pub(crate) data: Option<(T, usize)>,
     /// The offset to fetch next.
     pub(crate) next: i64,
-    /// How far consumers may read.
+    /// The offset up to which the partition is readable.
     pub(crate) high_watermark: i64,
 }
 
-/// How a question failed.
+/// How a lookup or fetch failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setback {
-    /// Ask again after a pause.
+    /// Retry after the backoff.
     Later,
     /// The offset is out of range.
     OutOfRange,
@@ -79,7 +80,7 @@ struct Position<T> {
     paused: bool,
     buffered: VecDeque<Buffered<T>>,
     buffered_bytes: usize,
-    /// The next offset the user will see; `None` until it is known.
+    /// The next offset to return to the application; `None` until it is known.
     consumed: Option<i64>,
     high_watermark: Option<i64>,
 }
@@ -88,7 +89,8 @@ struct Position<T> {
 enum At {
     Unknown(Seek),
     Fetching(i64),
-    /// Out of range, and the user wants to decide.
+    /// Not fetched until the next seek: the offset is out of range, a batch is corrupt, or the
+    /// partition was unassigned.
     Stuck,
 }
 
@@ -99,7 +101,7 @@ struct Buffered<T> {
     next: i64,
 }
 
-/// See the file's first lines.
+/// The positions and buffers of all assigned partitions; see the module documentation.
 #[derive(Debug)]
 pub(crate) struct Positions<T> {
     parts: Vec<Position<T>>,
@@ -108,13 +110,14 @@ pub(crate) struct Positions<T> {
     part_bytes_max: usize,
     retry_pause: Nanos,
     out_of_range: OutOfRange,
-    /// The partition whose data is handed out next, so that none starves.
+    /// The partition to return data from next, in round-robin order.
     turn: usize,
 }
 
 impl<T> Positions<T> {
-    /// Buffers at most about `buffered_bytes_max` in all (an answer under way may exceed it by its own size), and
-    /// fetches a partition ahead while it has less than `part_bytes_max`.
+    /// Creates an empty set of positions. It buffers about `buffered_bytes_max` in total (in-flight
+    /// responses may exceed that) and prefetches a partition while it has less than
+    /// `part_bytes_max` buffered.
     pub(crate) fn new(
         buffered_bytes_max: usize,
         part_bytes_max: usize,
@@ -150,7 +153,7 @@ impl<T> Positions<T> {
         id
     }
 
-    /// Forgets what is buffered and goes on elsewhere.
+    /// Discards the partition's buffered data and moves it to `seek`.
     pub(crate) fn seek(&mut self, id: PartId, seek: Seek) {
         let part = &mut self.parts[id.0];
         self.buffered_bytes -= part.buffered_bytes;
@@ -165,19 +168,20 @@ impl<T> Positions<T> {
         };
     }
 
-    /// Forgets what is buffered and asks for nothing more until the next seek.
+    /// Discards the partition's buffered data and stops fetching it until the next seek.
     pub(crate) fn withdraw(&mut self, id: PartId) {
         self.seek(id, Seek::Latest);
         self.parts[id.0].at = At::Stuck;
     }
 
-    /// Stops or resumes fetching; what is buffered stays and is not handed out meanwhile.
+    /// Pauses or resumes a partition. Its buffered data is kept but not returned while it is
+    /// paused.
     pub(crate) fn set_paused(&mut self, id: PartId, paused: bool) {
         self.parts[id.0].paused = paused;
     }
 
-    /// What to ask for `id` now, if anything. Asking is noted: the answer must be told by [`Self::looked_up`],
-    /// [`Self::fetched`] or [`Self::failed`].
+    /// Returns the request that `id` needs now, if any, and marks it as in flight. Report the
+    /// result with [`Self::looked_up`], [`Self::fetched`] or [`Self::failed`].
     pub(crate) fn ask(&mut self, id: PartId, now: Nanos) -> Option<Need> {
         let is_full = self.buffered_bytes >= self.buffered_bytes_max;
         let part = &mut self.parts[id.0];
@@ -187,7 +191,8 @@ impl<T> Positions<T> {
         let generation = Generation(part.generation);
         let need = match part.at {
             At::Unknown(seek) => Need::Lookup { seek, generation },
-            // A partition with nothing buffered may always ask, so that a full buffer cannot starve it.
+            // A partition with an empty buffer may always fetch, so that other partitions cannot
+            // starve it.
             At::Fetching(_) if part.buffered_bytes >= self.part_bytes_max => return None,
             At::Fetching(_) if is_full && part.buffered_bytes > 0 => return None,
             At::Fetching(offset) => Need::Fetch { offset, generation },
@@ -197,14 +202,14 @@ impl<T> Positions<T> {
         Some(need)
     }
 
-    /// When to ask for `id` again after a failure; `None` if nothing is to be waited for.
+    /// Returns when the partition's retry backoff ends, or `None` if it is not backing off.
     pub(crate) fn ask_at(&self, id: PartId, now: Nanos) -> Option<Nanos> {
         let part = &self.parts[id.0];
         (!part.is_asking && !part.paused && part.at != At::Stuck && part.not_before > now)
             .then_some(part.not_before)
     }
 
-    /// The offset that the sought place means.
+    /// Records the offset that a lookup returned.
     pub(crate) fn looked_up(&mut self, id: PartId, generation: Generation, offset: i64) {
         if let Some(part) = self.current(id, generation) {
             part.at = At::Fetching(offset);
@@ -212,21 +217,21 @@ impl<T> Positions<T> {
         }
     }
 
-    /// The sought place does not exist; go to `seek` instead.
+    /// Records that a lookup found no offset, and looks up `seek` instead.
     pub(crate) fn redirect(&mut self, id: PartId, generation: Generation, seek: Seek) {
         if let Some(part) = self.current(id, generation) {
             part.at = At::Unknown(seek);
         }
     }
 
-    /// What was fetched cannot be used: nothing more is asked until the next seek.
+    /// Stops fetching a partition until the next seek, because its data is unusable.
     pub(crate) fn halt(&mut self, id: PartId, generation: Generation) {
         if let Some(part) = self.current(id, generation) {
             part.at = At::Stuck;
         }
     }
 
-    /// What a fetch brought.
+    /// Records the result of a successful fetch.
     pub(crate) fn fetched(&mut self, id: PartId, generation: Generation, arrival: Arrival<T>) {
         let Some(part) = self.current(id, generation) else { return };
         part.high_watermark = Some(arrival.high_watermark);
@@ -236,12 +241,13 @@ impl<T> Positions<T> {
             part.buffered_bytes += bytes;
             self.buffered_bytes += bytes;
         } else if part.buffered.is_empty() {
-            // Only control batches, or nothing: the user has seen all there is up to here.
+            // There were no visible records and nothing is buffered, so advance the position now.
             part.consumed = Some(arrival.next);
         }
     }
 
-    /// A lookup or a fetch brought nothing. Answers the offset that is out of range if the user must be told.
+    /// Records a failed lookup or fetch. Returns the offset if an out-of-range error must be
+    /// reported to the application.
     pub(crate) fn failed(
         &mut self,
         id: PartId,
@@ -263,7 +269,7 @@ impl<T> Positions<T> {
         (policy == OutOfRange::Fail).then_some(offset)
     }
 
-    /// The next data for the user, from one partition after the other.
+    /// Removes the next buffered data, taking partitions in round-robin order.
     pub(crate) fn take(&mut self) -> Option<(PartId, T)> {
         let count = self.parts.len();
         let has_data = |part: &Position<T>| !part.paused && !part.buffered.is_empty();
@@ -279,12 +285,12 @@ impl<T> Positions<T> {
         Some((PartId(place), buffered.data))
     }
 
-    /// The next offset the user will see; `None` while it is being looked up.
+    /// Returns the next offset to return to the application; `None` while it is being looked up.
     pub(crate) fn consumed(&self, id: PartId) -> Option<i64> {
         self.parts[id.0].consumed
     }
 
-    /// How far the partition could be read when it was last fetched.
+    /// Returns the partition's readable end offset as of its last fetch.
     pub(crate) fn high_watermark(&self, id: PartId) -> Option<i64> {
         self.parts[id.0].high_watermark
     }
@@ -294,7 +300,7 @@ impl<T> Positions<T> {
         self.parts.len()
     }
 
-    /// The partition, if the answer is one to its current question; notes that it is answered.
+    /// Clears the in-flight flag and returns the partition, unless `generation` is stale.
     fn current(&mut self, id: PartId, generation: Generation) -> Option<&mut Position<T>> {
         let part = &mut self.parts[id.0];
         if part.generation != generation.0 {

@@ -14,7 +14,8 @@ use crate::record::Record;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs a story against a fake broker with one topic of two partitions and `count` records in each.
+/// Runs `test` against a fake broker that has one topic with two partitions of `count` records
+/// each.
 fn story<T>(count: usize, tell: impl AsyncFnOnce(Fake, Cluster) -> T) -> T {
     let sim = Sim::new(3);
     let far = sim.world(NodeId(1));
@@ -22,14 +23,14 @@ fn story<T>(count: usize, tell: impl AsyncFnOnce(Fake, Cluster) -> T) -> T {
         let fake = Fake::new();
         fake.add_topic("t", 2);
         fake.start(&far).await;
-        let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake answers");
+        let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
         produce(&cluster, 0..count).await;
         tell(fake, cluster).await
     });
     outcome.expect("nothing hangs")
 }
 
-/// Ten records a batch, compressed, the same to both partitions.
+/// Produces the same records to both partitions, in compressed batches of ten.
 async fn produce(cluster: &Cluster, numbers: std::ops::Range<usize>) {
     let config = ProducerConfig { compression: Compression::Lz4, ..ProducerConfig::default() };
     let producer = Producer::new(cluster, config).unwrap();
@@ -46,7 +47,7 @@ async fn produce(cluster: &Cluster, numbers: std::ops::Range<usize>) {
     producer.close().await.unwrap();
 }
 
-/// Reads `count` records; answers offset and value of each by partition.
+/// Reads `count` records and returns their offsets and values per partition.
 async fn read(consumer: &Consumer, count: usize) -> [Vec<(i64, String)>; 2] {
     let mut read: [Vec<(i64, String)>; 2] = Default::default();
     while read[0].len() + read[1].len() < count {

@@ -1,4 +1,5 @@
-//! Kafka's protocol: versions are agreed on at connect, then each call is one request and its response.
+//! The Kafka protocol. API versions are negotiated on connect; each call is then one request and
+//! its response.
 
 mod admin;
 mod data;
@@ -40,13 +41,14 @@ use crate::channel::Admission;
 use crate::error::ChannelError;
 use crate::view::{Broker, ClusterView, Described, PartitionView, TopicRef, TopicView};
 
-/// Where the correlation id stands in a request: behind length, key and version.
+/// Byte offset of the correlation id in a request frame, after the length, API key and version.
 const CORRELATION_AT: usize = 8;
 
-/// The level of `transaction.version` from which on each transaction has an epoch of its own.
+/// The `transaction.version` level from which the epoch is bumped after every transaction
+/// (KIP-890).
 const EPOCH_EACH: i16 = 2;
 
-/// A connection to a broker that speaks Kafka's protocol.
+/// A Kafka protocol connection to a broker.
 #[derive(Clone)]
 pub(super) struct Speaker {
     shared: Rc<Shared>,
@@ -55,15 +57,15 @@ pub(super) struct Speaker {
 struct Shared {
     world: World,
     channel: Channel,
-    /// The newest version of each API that both sides speak.
+    /// The highest version of each API that both sides support.
     versions: BTreeMap<Api, Version>,
-    /// By which rules the cluster's transactions go.
+    /// The cluster's transaction version.
     rules: Rules,
     client_id: String,
     timeout: Duration,
 }
 
-/// A response and the version it is written in.
+/// An undecoded response frame and its API version.
 struct Reply<Q> {
     frame: Bytes,
     version: Version,
@@ -71,7 +73,7 @@ struct Reply<Q> {
 }
 
 impl<Q: Request> Reply<Q> {
-    /// Reads the response's body.
+    /// Decodes the response body.
     fn body(&self) -> Result<Q::Response<'_>, DecodeError> {
         let mut reader = Reader::response(&self.frame[4..]).roomy();
         ResponseHeader::decode(&mut reader, Q::API, self.version)?;
@@ -134,7 +136,7 @@ impl Speaker {
 
     pub(super) async fn init_producer(&self) -> Result<Identity, ClientError> {
         let request = InitProducerIdRequest {
-            // Without a transactional id the timeout means nothing, but it must be positive.
+            // The timeout is unused without a transactional id, but must be positive.
             transaction_timeout_ms: 60_000,
             producer_epoch: -1,
             ..Default::default()
@@ -144,13 +146,13 @@ impl Speaker {
         refuse(body.error_code, None)?;
         match (ProducerId::new(body.producer_id), ProducerEpoch::new(body.producer_epoch)) {
             (Some(id), Some(epoch)) => Ok(Identity { id, epoch }),
-            _ => Err(self.channel().malformed("a producer id or epoch below zero").into()),
+            _ => Err(self.channel().malformed("negative producer id or epoch").into()),
         }
     }
 }
 
 impl Shared {
-    /// Asks what the broker speaks. A broker that does not know our version of the question answers in version 0.
+    /// Negotiates API versions. If the broker does not support ApiVersions v3, falls back to v0.
     async fn agree(&self) -> Result<(BTreeMap<Api, Version>, Rules), ChannelError> {
         let request = ApiVersionsRequest {
             client_software_name: "corelog",
@@ -171,7 +173,7 @@ impl Shared {
         if body.error_code.is_error() {
             return Err(self
                 .channel
-                .malformed(format!("ApiVersions answered {}", body.error_code)));
+                .malformed(format!("ApiVersions failed with {}", body.error_code)));
         }
         let mut versions = BTreeMap::new();
         for offered in &body.api_keys {
@@ -194,7 +196,7 @@ impl Shared {
         agreed.ok_or_else(|| ChannelError::Unsupported { address: address(), api: api.name() })
     }
 
-    /// One request and its response, in the newest version that both sides speak.
+    /// Sends a request in the negotiated version and waits for the response.
     async fn ask<'q, Q: Request + Wire<'q>>(&self, request: &Q) -> Result<Reply<Q>, ChannelError> {
         self.ask_in(request, self.version(Q::API)?).await
     }
@@ -220,9 +222,9 @@ impl Shared {
         let client_id = Some(self.client_id.as_str());
         let header = RequestHeader { api: Q::API, version, correlation_id: 0, client_id };
         header.encode_frame(&mut frame, request).map_err(|error| {
-            // Nothing was sent: the connection is as good as before.
+            // Nothing was sent, so the connection is still usable.
             let api = Q::API.name();
-            tracing::debug!(api, %error, "a request cannot be encoded in the agreed version");
+            tracing::debug!(api, %error, "a request cannot be encoded in the negotiated version");
             ChannelError::Unsupported { address: self.channel.address().to_owned(), api }
         })?;
         self.channel.submit(admission, expect, |correlation| {
@@ -241,7 +243,7 @@ impl Shared {
         Ok(Reply { frame, version, request: PhantomData })
     }
 
-    /// Reads a reply; one that cannot be read ends the connection.
+    /// Decodes a response. A decoding error closes the connection.
     fn read<'r, Q: Request, T>(
         &self,
         reply: &'r Reply<Q>,
@@ -282,7 +284,7 @@ fn version_of(api: Api, number: i16) -> Version {
     Version { number, flexible: number >= api.first_flexible() }
 }
 
-/// Turns an error code into an error.
+/// Returns [`ClientError::Rejected`] if `code` is an error.
 pub(super) fn refuse(code: ErrorCode, message: Option<&str>) -> Result<(), ClientError> {
     if code.is_error() {
         return Err(ClientError::Refused { code, message: message.map(str::to_owned) });
@@ -290,7 +292,7 @@ pub(super) fn refuse(code: ErrorCode, message: Option<&str>) -> Result<(), Clien
     Ok(())
 }
 
-/// -1 stands for none.
+/// Maps negative values, which mean "none" on the wire, to `None`.
 fn positive(number: i32) -> Option<i32> {
     Some(number).filter(|number| *number >= 0)
 }
@@ -300,7 +302,7 @@ fn metadata(body: &MetadataResponse<'_>) -> Metadata {
         Some(Broker {
             id: broker.node_id,
             host: broker.host.to_owned(),
-            // A port that cannot be is a broker that cannot be reached.
+            // Skip brokers with an invalid port, since they are unreachable.
             port: u16::try_from(broker.port).ok()?,
             rack: broker.rack.map(str::to_owned),
         })
@@ -340,7 +342,8 @@ fn described(topic: &MetadataResponseTopic<'_>) -> Option<Described> {
     Some(Described { name, outcome: Ok(view) })
 }
 
-/// Finds a topic of a request again in the response: by id where the version speaks ids, else by name.
+/// Matches a response topic to its request: by id in API versions that use topic ids, otherwise by
+/// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TopicKey<'a> {
     Id(TopicId),

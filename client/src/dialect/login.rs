@@ -1,5 +1,5 @@
-//! Logging in by SASL, with SCRAM-SHA-512, and again before the login runs out (KIP-368). The messages are Kafka's in both
-//! dialects.
+//! SASL/SCRAM-SHA-512 authentication, and re-authentication before the session expires (KIP-368).
+//! Both wire protocols use Kafka's messages for this.
 
 use std::time::Duration;
 
@@ -21,13 +21,14 @@ use crate::error::{ChannelError, ClientError};
 
 const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 
-/// How long before its end a login is renewed, at least: what it takes waits behind a fetch that waits for records.
+/// Minimum time before session expiry at which to re-authenticate, since the requests may queue
+/// behind a long-polling fetch.
 const EARLY: Duration = Duration::from_secs(2);
 
-/// A connection over which Kafka's requests can be sent, in whatever frames.
+/// A connection that can carry Kafka requests, in either Kafka or native frames.
 pub(super) trait Carrier: Sized + 'static {
-    /// Sends a request in the newest version that both sides speak, but in none after `newest`. Gives the response's own
-    /// fields, with the version they are in.
+    /// Sends a request in the highest version that both sides support, up to `newest`. Returns the
+    /// response body and its version.
     async fn carry<'q, Q: Request + Wire<'q>>(
         &self,
         request: &Q,
@@ -36,11 +37,13 @@ pub(super) trait Carrier: Sized + 'static {
 
     fn channel(&self) -> &Channel;
 
-    /// Gives the same connection again, as long as somebody else still uses it.
+    /// Returns a weak handle: a function that yields this connection as long as it is still in use
+    /// elsewhere.
     fn again(&self) -> impl Fn() -> Option<Self> + 'static;
 }
 
-/// Logs in on a new connection, and goes on doing so as often as the broker wants, as long as it is used.
+/// Authenticates a new connection. If the session has a lifetime, spawns a task that
+/// re-authenticates while the connection is in use.
 pub(super) async fn log_in<C: Carrier>(
     world: &World,
     carrier: &C,
@@ -54,7 +57,8 @@ pub(super) async fn log_in<C: Carrier>(
     Ok(())
 }
 
-/// Brokers close connections whose login has run out, so there must be a new one before.
+/// Re-authenticates before each expiry, because brokers close connections whose session has
+/// expired.
 async fn renew<C: Carrier>(
     world: World,
     again: impl Fn() -> Option<C>,
@@ -68,12 +72,12 @@ async fn renew<C: Carrier>(
         match prove(&carrier, &login).await {
             Ok(Some(next)) => lasts = next,
             Ok(None) => return,
-            Err(error) => return tracing::warn!(%error, "this login cannot be renewed"),
+            Err(error) => return tracing::warn!(%error, "SASL re-authentication failed"),
         }
     }
 }
 
-/// Proves who this is; gives how long that holds, if not for as long as the connection.
+/// Runs one SCRAM exchange. Returns the session lifetime, or `None` if the session does not expire.
 async fn prove<C: Carrier>(carrier: &C, login: &Login) -> Result<Option<Duration>, ChannelError> {
     choose(carrier).await?;
     let (client, first) = Client::begin(MECHANISM, &login.user, &login.password);
@@ -82,7 +86,7 @@ async fn prove<C: Carrier>(carrier: &C, login: &Login) -> Result<Option<Duration
     let (proof, expected) = proven.map_err(|error| refused(carrier, &error.to_string()))?;
     let (answer, lasts_ms) = say(carrier, &proof).await?;
     if answer != expected.as_bytes() {
-        return Err(refused(carrier, "the broker does not know this user's password"));
+        return Err(refused(carrier, "the broker's SCRAM signature is invalid"));
     }
     Ok(u64::try_from(lasts_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis))
 }
@@ -96,18 +100,19 @@ async fn choose<C: Carrier>(carrier: &C) -> Result<(), ChannelError> {
         ErrorCode::IllegalSaslState => Err(refused(carrier, "SASL is not enabled at this address")),
         code => {
             let offered = body.mechanisms.join(", ");
-            Err(refused(carrier, &format!("{code}; it offers {offered}")))
+            Err(refused(carrier, &format!("{code}; supported mechanisms: {offered}")))
         }
     }
 }
 
-/// One message, the broker's answer to it, and for how many milliseconds the login holds.
+/// Sends one SaslAuthenticate message. Returns the broker's message and the session lifetime in
+/// milliseconds.
 async fn say<C: Carrier>(carrier: &C, message: &str) -> Result<(Vec<u8>, i64), ChannelError> {
     let request = SaslAuthenticateRequest { auth_bytes: message.as_bytes() };
     let (reply, version) = send(carrier, &request).await?;
     let body: SaslAuthenticateResponse<'_> = read(carrier, &reply, version)?;
     if body.error_code.is_error() {
-        return Err(refused(carrier, body.error_message.unwrap_or("no reason is given")));
+        return Err(refused(carrier, body.error_message.unwrap_or("the broker gave no reason")));
     }
     Ok((body.auth_bytes.to_vec(), body.session_lifetime_ms))
 }
@@ -122,13 +127,13 @@ async fn send<'q, Q: Request + Wire<'q>>(
     })
 }
 
-/// Reads what was carried; a response that cannot be read ends the connection.
+/// Decodes a response body. A decoding error closes the connection.
 pub(super) fn read<'a, T: Wire<'a>>(
     carrier: &impl Carrier,
     reply: &'a [u8],
     version: Version,
 ) -> Result<T, ChannelError> {
-    let wrong = |error: DecodeError| carrier.channel().malformed(format!("a response: {error}"));
+    let wrong = |error: DecodeError| carrier.channel().malformed(format!("invalid response: {error}"));
     T::decode(&mut Reader::response(reply), version).map_err(wrong)
 }
 

@@ -1,4 +1,5 @@
-//! The native protocol: a hello, then frames with FlatBuffers headers and batches behind them, sent without a copy.
+//! The native protocol: a handshake, then frames with FlatBuffers headers followed by batches,
+//! which are sent without copying.
 
 mod admin;
 mod data;
@@ -28,23 +29,23 @@ use crate::channel::Admission;
 use crate::error::ChannelError;
 use crate::view::{Broker, ClusterView, Described, PartitionView, TopicRef, TopicView};
 
-/// Pages of a list of topics; far more than there can be topics.
+/// Upper bound on the pages of a topic listing; far more than any cluster needs.
 const PAGES_MAX: usize = 10_000;
 
-/// A connection to a broker that speaks the native protocol.
+/// A native protocol connection to a broker or coordinator.
 #[derive(Clone)]
 pub(crate) struct Speaker {
     shared: Rc<Shared>,
 }
 
-/// What a peer answers to a hello.
+/// What a peer reports about itself in the handshake.
 #[derive(Clone)]
 pub(crate) struct Greeted {
-    /// Its cluster; empty if it is of none yet.
+    /// The peer's cluster id; empty if it has not joined a cluster yet.
     pub(crate) cluster_id: Rc<str>,
-    /// The newest level of formats that it knows.
+    /// The highest format level that the peer supports.
     pub(crate) formats_known: i16,
-    /// The level that its cluster is at.
+    /// The finalized format level of the peer's cluster.
     pub(crate) formats: i16,
 }
 
@@ -65,7 +66,7 @@ impl Speaker {
         let greeted = speaker.greet(config, None, 0).await.map(drop);
         greeted.map_err(|error| match error {
             ClientError::Channel(error) => error,
-            other => speaker.channel().malformed(format!("the greeting was refused: {other}")),
+            other => speaker.channel().malformed(format!("the handshake was rejected: {other}")),
         })?;
         if let Some(login) = &config.login {
             log_in(world, &speaker, login).await?;
@@ -73,7 +74,7 @@ impl Speaker {
         Ok(speaker)
     }
 
-    /// Connects and says nothing yet.
+    /// Opens the connection without performing the handshake.
     pub(crate) async fn open(
         world: &World,
         address: &str,
@@ -94,12 +95,13 @@ impl Speaker {
         &self.shared.channel
     }
 
-    /// Only this broker speaks it, and it knows them.
+    /// Only Corelog serves the native protocol, and it always supports transaction version 2.
     pub(super) fn rules(&self) -> Rules {
         Rules::EpochEach
     }
 
-    /// Says hello, to a peer of `cluster_id` if one is named; members of a cluster say which formats they know.
+    /// Performs the handshake. If `cluster_id` is given, the peer must belong to that cluster.
+    /// Nodes pass their highest format level as `formats_known`.
     pub(crate) async fn greet(
         &self,
         config: &ClusterConfig,
@@ -125,7 +127,7 @@ impl Speaker {
                 formats: formats::known_by(hello.formats),
             });
         }
-        let what = format!("version {} was never offered", hello.version);
+        let what = format!("the peer chose unsupported protocol version {}", hello.version);
         Err(self.channel().malformed(what).into())
     }
 
@@ -140,7 +142,7 @@ impl Speaker {
         Ok(Metadata { cluster: cluster(&view), topics: view.topics().map(described).collect() })
     }
 
-    /// Every topic with its partitions, page by page.
+    /// Fetches the metadata of all topics, page by page.
     async fn all_topics(&self) -> Result<Metadata, ClientError> {
         let mut topics = Vec::new();
         let mut after = String::new();
@@ -157,7 +159,7 @@ impl Speaker {
                 None => return Ok(Metadata { cluster: cluster(&view), topics }),
             }
         }
-        Err(self.channel().malformed("a list of topics without an end").into())
+        Err(self.channel().malformed("the topic listing has too many pages").into())
     }
 
     pub(super) async fn init_producer(&self) -> Result<Identity, ClientError> {
@@ -172,11 +174,12 @@ impl Speaker {
         let told = self.read(producer::Answer::read(&frame))?;
         match (ProducerId::new(told.producer_id), ProducerEpoch::new(told.producer_epoch)) {
             (Some(id), Some(epoch)) => Ok(Identity { id, epoch }),
-            _ => Err(self.channel().malformed("a producer id or epoch below zero").into()),
+            _ => Err(self.channel().malformed("negative producer id or epoch").into()),
         }
     }
 
-    /// One request and its answer: a frame that is no refusal.
+    /// Sends a request and returns its response frame. An error frame becomes
+    /// [`ClientError::Rejected`].
     async fn ask(
         &self,
         encode: impl for<'e> FnOnce(u64, &'e mut Encoder) -> Result<&'e [u8], FrameError>,
@@ -186,7 +189,7 @@ impl Speaker {
         self.answer(pending, self.shared.timeout).await
     }
 
-    /// Queues a request: the encoded head, then `payload`.
+    /// Queues a request: the encoded header, then `payload`.
     pub(crate) fn submit(
         &self,
         admission: Admission,
@@ -199,7 +202,7 @@ impl Speaker {
             let mut encoder = self.shared.encoder.borrow_mut();
             let correlation = u64::from(correlation.unsigned_abs());
             let head = encode(correlation, &mut encoder).map_err(|error| {
-                // Nothing was sent: the connection is as good as before.
+                // Nothing was sent, so the connection is still usable.
                 tracing::debug!(%error, "a request does not fit a frame");
                 let address = channel.address().to_owned();
                 ChannelError::Unsupported { address, api: "a request of this size" }
@@ -234,7 +237,7 @@ impl Speaker {
         self.read(Frame::parse(answer))
     }
 
-    /// An answer that cannot be read ends the connection.
+    /// Maps a decoding error to a channel error and closes the connection.
     fn read<T>(&self, outcome: Result<T, FrameError>) -> Result<T, ChannelError> {
         outcome.map_err(|error| self.channel().malformed(error.to_string()))
     }
@@ -275,7 +278,7 @@ impl Carrier for Speaker {
     }
 }
 
-/// The partition as the wire names it.
+/// Converts a partition to its wire form, which uses the topic id.
 fn wire_partition(topic: &TopicRef, partition: i32) -> TopicPartition {
     let index = PartitionIndex::new(partition).unwrap_or_default();
     TopicPartition { topic: topic.id, index }
@@ -309,7 +312,7 @@ fn described(topic: metadata::TopicView<'_>) -> Described {
     if error.is_error() {
         return Described { name, outcome: Err(error) };
     }
-    // Without an id nothing could be produced or fetched; and a name that was asked for always has one.
+    // Produce and fetch need the topic id, and an existing topic always has one.
     if topic.id() == TopicId::ZERO {
         return Described { name, outcome: Err(ErrorCode::UnknownTopicId) };
     }

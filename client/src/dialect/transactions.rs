@@ -1,5 +1,5 @@
-//! What a producer says to the coordinator of its transactions, and to the home of a group whose offsets are part of one.
-//! The messages are Kafka's in both dialects.
+//! A producer's requests to the transaction coordinator, and to the group coordinator for
+//! transactional offset commits. Both wire protocols use Kafka's messages for these.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -24,21 +24,21 @@ use super::login::{Carrier, read};
 use super::{ClientError, GroupOffset, Identity, Rules, Writer};
 use crate::transaction::Membership;
 
-/// What is looked for, with Kafka's number.
+/// The `key_type` of a FindCoordinator request.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum KeyType {
     Group = 0,
     Transaction = 1,
 }
 
-/// The last version that asks for one key.
+/// The last FindCoordinator version with a single key.
 const FIND_ONE: i16 = 3;
-/// The last version in which producers speak of their own transaction, and not brokers of many.
+/// The last AddPartitionsToTxn version for clients; later ones are for inter-broker batching.
 const ANNOUNCE_ONE: i16 = 3;
-/// The last version that names topics.
+/// The last TxnOffsetCommit version that identifies topics by name.
 const COMMIT_BY_NAME: i16 = 5;
 
-/// The last version of EndTxn by each set of rules. The version is how the coordinator knows the rules.
+/// Returns the EndTxn version to use. The coordinator infers the transaction version from it.
 fn end_version(rules: Rules) -> i16 {
     match rules {
         Rules::Announced => 4,
@@ -46,7 +46,7 @@ fn end_version(rules: Rules) -> i16 {
     }
 }
 
-/// The broker that a group or a transactional id lives on.
+/// Returns the broker id of the coordinator of a group or transactional id.
 pub(super) async fn find(
     carrier: &impl Carrier,
     key: &str,
@@ -60,8 +60,9 @@ pub(super) async fn find(
     Ok(body.node_id)
 }
 
-/// Takes a transactional id: whoever used it is fenced, and what it has open is aborted. A producer that had the id says
-/// who it was, so that it cannot fence another one that has taken it since.
+/// Sends InitProducerId, which fences the previous producer and aborts its open transaction. A
+/// producer that already had the id passes its `current` epoch, so that it cannot fence a newer
+/// producer (KIP-360).
 pub(super) async fn take(
     carrier: &impl Carrier,
     (id, timeout_ms): (&str, i32),
@@ -79,7 +80,7 @@ pub(super) async fn take(
     identity(carrier, body.producer_id, body.producer_epoch)
 }
 
-/// Commits or aborts what is open; answers who writes the next transaction.
+/// Commits or aborts the open transaction. Returns the producer id and epoch for the next one.
 pub(super) async fn end(
     carrier: &impl Carrier,
     (writer, identity): (&Writer, Identity),
@@ -100,7 +101,7 @@ pub(super) async fn end(
     }
 }
 
-/// Says which partitions the transaction is about to write to.
+/// Adds partitions to the transaction (AddPartitionsToTxn).
 pub(super) async fn announce(
     carrier: &impl Carrier,
     (writer, identity): (&Writer, Identity),
@@ -126,12 +127,13 @@ pub(super) async fn announce(
     let mut codes = partitions
         .flat_map(|topic| &topic.results_by_partition)
         .map(|partition| partition.partition_error_code)
-        // It says so of the partitions with which nothing is wrong when something is with others.
+        // If one partition fails, the others report `OPERATION_NOT_ATTEMPTED`; skip those to find
+        // the cause.
         .filter(|code| *code != ErrorCode::OperationNotAttempted);
     codes.try_for_each(|code| refuse(code, None))
 }
 
-/// Says that the transaction is about to commit offsets of a group.
+/// Adds a group's offsets to the transaction (AddOffsetsToTxn).
 pub(super) async fn announce_group(
     carrier: &impl Carrier,
     (writer, identity): (&Writer, Identity),
@@ -148,7 +150,8 @@ pub(super) async fn announce_group(
     refuse(body.error_code, None)
 }
 
-/// Tells the home of a group how far it has read, if the transaction is committed.
+/// Sends offsets to the group coordinator (TxnOffsetCommit). They take effect if the transaction
+/// commits.
 pub(super) async fn commit_offsets(
     carrier: &impl Carrier,
     (writer, identity): (&Writer, Identity),
@@ -193,6 +196,6 @@ pub(super) async fn commit_offsets(
 fn identity(carrier: &impl Carrier, id: i64, epoch: i16) -> Result<Identity, ClientError> {
     match (ProducerId::new(id), ProducerEpoch::new(epoch)) {
         (Some(id), Some(epoch)) => Ok(Identity { id, epoch }),
-        _ => Err(carrier.channel().malformed("a producer id or epoch below zero").into()),
+        _ => Err(carrier.channel().malformed("negative producer id or epoch").into()),
     }
 }

@@ -57,7 +57,7 @@ fn a_stamped_batch_still_passes_the_brokers_check_and_carries_its_numbers() {
     assert_eq!(
         BatchHeader::peek(&sent).unwrap().producer_id(),
         -1,
-        "bytes under way are not touched"
+        "stamping must not modify in-flight bytes"
     );
 }
 

@@ -1,4 +1,4 @@
-//! One connection to a fake broker: requests in, answers out, faults in between.
+//! Serves one connection to a fake broker, injecting the planned faults.
 
 use std::future::pending;
 use std::time::Duration;
@@ -52,7 +52,7 @@ fn next_frame(buffer: &mut BytesMut) -> Option<BytesMut> {
     (buffer.len() >= whole).then(|| buffer.split_to(whole).split_off(4))
 }
 
-/// Serves one request; `None` when the connection shall end.
+/// Serves one request. Returns `None` if the connection must be closed.
 async fn request(
     fake: &Fake,
     world: &World,
@@ -60,10 +60,10 @@ async fn request(
     sender: &mut Sender,
 ) -> Option<()> {
     let mut reader = Reader::request(frame);
-    let header = RequestHeader::decode(&mut reader).expect("the client's headers are right");
+    let header = RequestHeader::decode(&mut reader).expect("valid request header");
     let (api, version) = (header.api, header.version);
-    let body = AnyRequest::decode(api, &mut reader, version).expect("and its bodies");
-    reader.finish().expect("to the last byte");
+    let body = AnyRequest::decode(api, &mut reader, version).expect("valid request body");
+    reader.finish().expect("no trailing bytes");
     *fake.0.seen.borrow_mut().entry(api).or_insert(0) += 1;
     let fault = (fake.0.plan.borrow_mut())(api);
     match fault {
@@ -80,8 +80,8 @@ async fn request(
     let correlation = header.correlation_id;
     let mut put = |body: &AnyResponse<'_>| {
         let frame = ResponseFrame::begin(&mut out, api, version, correlation);
-        body.encode(&mut out, version).expect("the fake answers in the version it was asked in");
-        frame.end(&mut out, 0).expect("a small answer");
+        body.encode(&mut out, version).expect("the response encodes in the request's version");
+        frame.end(&mut out, 0).expect("the response fits in a frame");
     };
     match body {
         AnyRequest::ApiVersions(_) => put(&AnyResponse::ApiVersions(api_versions(fake))),
@@ -283,7 +283,7 @@ fn has_news(fake: &Fake, request: &FetchRequest<'_>) -> bool {
             asked.partitions.iter().any(|part| {
                 let partition = usize::try_from(part.partition).ok();
                 let partition = partition.and_then(|it| topic.partitions.get(it));
-                // Out of range counts: it is answered at once.
+                // An out-of-range offset also gets an immediate response.
                 partition.is_none_or(|it| it.end() != part.fetch_offset)
             })
         })
@@ -322,7 +322,7 @@ fn fetch(
                         let batches = partition.batches.borrow();
                         for written in batches.iter().filter(is_readable) {
                             if !records.is_empty() && records.len() + written.bytes.len() > limit {
-                                // Kafka cuts the last one off; clients must pass over it.
+                                // Kafka truncates the last batch, and clients must skip it.
                                 records.extend_from_slice(&written.bytes[..20]);
                                 break;
                             }

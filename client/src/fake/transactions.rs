@@ -1,4 +1,5 @@
-//! The coordinator of the fake's transactions: by either set of rules, without a moment between a verdict and its markers.
+//! The fake cluster's transaction coordinator. Supports transaction versions 1 and 2, and writes
+//! markers synchronously.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,30 +22,31 @@ use protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicI
 use super::serve::refused;
 use super::{Fake, FakePartition, Fault, Written};
 
-/// A group's offsets: by group, topic and partition.
+/// Committed offsets by group, topic and partition.
 type Offsets = BTreeMap<(String, String, i32), i64>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
-    /// Partitions do not join by themselves.
+    /// Whether to use transaction version 1, in which producers add partitions explicitly.
     pub(crate) must_announce: Cell<bool>,
-    /// The broker that it is.
+    /// Id of the broker that acts as coordinator.
     pub(crate) home: Cell<i32>,
     pub(crate) offsets: RefCell<Offsets>,
     ids: RefCell<BTreeMap<String, Writing>>,
 }
 
-/// What is known of a transactional id.
+/// The state of a transactional id.
 #[derive(Debug, Default)]
 struct Writing {
     producer: i64,
     epoch: i16,
     announced: BTreeSet<(TopicId, i32)>,
-    /// Offsets that count if the open transaction is committed.
+    /// Offsets that take effect if the open transaction commits.
     pending: Offsets,
-    /// How the one before ended.
+    /// Whether the previous transaction committed.
     last: Option<bool>,
-    /// The epoch with which the id was taken anew; who did that may not have heard the answer.
+    /// The epoch sent in the last InitProducerId, so that a retry after a lost response is
+    /// recognized.
     taken_with: Option<i16>,
 }
 
@@ -57,7 +59,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether the transaction of `id` may write this batch there.
+    /// Checks that the transaction of `id` may write `batch` to the given partition.
     pub(super) fn check(
         &self,
         id: &str,
@@ -76,7 +78,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// What a fault, or the wrong broker, makes of a request.
+    /// Fails the request if a fault is injected or this broker is not the coordinator.
     fn refuse(&self, (broker, fault): (i32, Fault)) -> Result<(), ErrorCode> {
         match refused(fault) {
             Some(code) => Err(code),
@@ -130,7 +132,7 @@ impl Fake {
     ) -> AddPartitionsToTxnResponse<'a> {
         let outcome = self.0.transactions.refuse(asked);
         let mut ids = self.0.transactions.ids.borrow_mut();
-        let writing = ids.get_mut(request.v3_and_below_transactional_id).expect("it was taken");
+        let writing = ids.get_mut(request.v3_and_below_transactional_id).expect("the id is initialized");
         let topics = request.v3_and_below_topics.iter().map(|topic| {
             let id = self.0.topics.borrow()[topic.name].id;
             if outcome.is_ok() {
@@ -156,7 +158,7 @@ impl Fake {
     ) -> TxnOffsetCommitResponse<'a> {
         let outcome = self.0.transactions.refuse(asked);
         let mut ids = self.0.transactions.ids.borrow_mut();
-        let writing = ids.get_mut(request.transactional_id).expect("it was taken");
+        let writing = ids.get_mut(request.transactional_id).expect("the id is initialized");
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| {
                 let group = request.group_id.to_owned();
@@ -184,11 +186,11 @@ impl Fake {
         assert_eq!(
             version >= 5,
             !self.0.transactions.must_announce.get(),
-            "by the cluster's rules"
+            "the EndTxn version must match the transaction version"
         );
         let outcome = self.0.transactions.refuse(asked).and_then(|()| {
             let mut ids = self.0.transactions.ids.borrow_mut();
-            let writing = ids.get_mut(request.transactional_id).expect("it was taken");
+            let writing = ids.get_mut(request.transactional_id).expect("the id is initialized");
             let is_repeated = writing.last == Some(request.committed);
             let raise = i16::from(version >= 5);
             match request.producer_epoch {
@@ -216,10 +218,10 @@ impl Fake {
         EndTxnResponse { producer_id, producer_epoch, error_code, ..Default::default() }
     }
 
-    /// Aborts what is open, as if it had been open for too long.
+    /// Aborts the open transaction as if it had timed out.
     pub(crate) fn time_out(&self, id: &str) {
         let mut ids = self.0.transactions.ids.borrow_mut();
-        let writing = ids.get_mut(id).expect("it was taken");
+        let writing = ids.get_mut(id).expect("the id is initialized");
         self.write_markers(writing.producer, writing.epoch, false);
         writing.epoch += 1;
         writing.pending.clear();
@@ -249,7 +251,7 @@ impl Fake {
 }
 
 impl FakePartition {
-    /// Every transaction before it has ended.
+    /// Returns the last stable offset.
     pub(super) fn stable(&self) -> i64 {
         self.open.borrow().values().copied().min().unwrap_or_else(|| self.end())
     }

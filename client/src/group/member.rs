@@ -1,11 +1,11 @@
-//! What a member knows of itself. It is told what the broker says and what the program has done, and says what is to be
-//! said next; it asks nobody and never waits.
+//! The client-side state of a group member. It is updated with heartbeat responses and the
+//! application's progress, and supplies the contents of the next requests. It does no I/O.
 //!
 //! ```text
-//!   broker ── assigned ──▶ held ── take ──▶ the program reads
-//!                           │ dealt with
+//!   broker ── assigned ──▶ owned ── poll ──▶ application
+//!                           │ processed
 //!                           ▼
-//!   broker ◀── commit ── offsets      what is not assigned any more is committed first, and then given up
+//!   broker ◀── commit ── offsets      revoked partitions are committed first, then released
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,57 +18,57 @@ use crate::admin::groups::GroupOffset;
 #[cfg(test)]
 mod tests;
 
-/// Partitions, by topic and number.
+/// A set of partitions, as (topic id, partition index).
 pub(crate) type Held = BTreeSet<(TopicId, i32)>;
 
-/// The epoch by which a member says that it joins.
+/// The member epoch that requests to join.
 const JOIN: i32 = 0;
-/// The one by which it says that it goes.
+/// The member epoch that requests to leave.
 pub(crate) const LEAVE: i32 = -1;
 
-/// What a member says of itself.
+/// The contents of a heartbeat request.
 #[derive(Debug)]
 pub(crate) struct Beat<'a> {
     pub(crate) group: &'a str,
     pub(crate) member_id: &'a str,
     pub(crate) epoch: i32,
-    /// How long it may take to give partitions up.
+    /// How long the member may take to release revoked partitions.
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) topics: &'a [String],
     pub(crate) held: Held,
 }
 
-/// What the broker answers.
+/// The contents of a heartbeat response.
 #[derive(Debug, Clone)]
 pub(crate) struct Told {
     pub(crate) member_id: Option<String>,
     pub(crate) epoch: i32,
-    /// When to speak again.
+    /// Milliseconds until the next heartbeat.
     pub(crate) interval_ms: u64,
-    /// What it may read; `None`: what it was told before.
+    /// The member's assignment; `None` if it is unchanged.
     pub(crate) assigned: Option<Held>,
 }
 
-/// What the program has to change to hold what it may.
+/// The difference between the owned and the assigned partitions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Change {
-    /// These are others' already: what was read of them and not committed is read again there.
+    /// Partitions lost by fencing. Their new owners consume uncommitted records again.
     pub(crate) lost: Held,
-    /// These are to be committed and given up.
+    /// Partitions to commit and then release.
     pub(crate) revoked: Held,
     pub(crate) added: Held,
 }
 
-/// See the file's first lines.
+/// A group member's epoch, partitions and uncommitted offsets.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) id: String,
     epoch: i32,
     assigned: Held,
     held: Held,
-    /// It was sent away since it took what it holds.
+    /// Whether the member was fenced after acquiring the partitions in `owned`.
     is_fenced: bool,
-    /// How far the program has dealt with what it read, since the last commit.
+    /// Offsets processed since the last commit.
     dealt: BTreeMap<(String, i32), i64>,
 }
 
@@ -88,23 +88,25 @@ impl Member {
         self.epoch
     }
 
-    /// The epoch by which the program may have a transaction commit what it has read. One that was sent away and has joined
-    /// anew says an epoch that the group refuses, until it has let go of what it held: others read that already.
+    /// Returns the epoch for transactional offset commits. After fencing, this is an epoch that the
+    /// group rejects until the lost partitions are released, because other members already consume
+    /// them.
     pub(crate) fn epoch_to_commit(&self) -> i32 {
         if self.is_fenced { JOIN } else { self.epoch }
     }
 
-    /// Whether it is in the group, as far as it knows.
+    /// Returns whether the member has joined, as of the last heartbeat response.
     pub(crate) fn has_joined(&self) -> bool {
         self.epoch > JOIN
     }
 
-    /// What it says that it holds. One that was sent away has nothing any more, whatever the program still does.
+    /// Returns the owned partitions to report in a heartbeat. A fenced member reports none, even if
+    /// the application is still processing.
     pub(crate) fn says_it_holds(&self) -> Held {
         if self.is_fenced || !self.has_joined() { Held::new() } else { self.held.clone() }
     }
 
-    /// What the broker gives it.
+    /// Returns the assignment from the broker.
     pub(crate) fn assigned(&self) -> &Held {
         &self.assigned
     }
@@ -113,7 +115,7 @@ impl Member {
         &self.held
     }
 
-    /// The broker has answered.
+    /// Applies a heartbeat response.
     pub(crate) fn told(&mut self, told: Told) {
         if let Some(id) = told.member_id {
             self.id = id;
@@ -124,7 +126,8 @@ impl Member {
         }
     }
 
-    /// The broker does not know it (any more); whether that is what `code` says. It joins anew.
+    /// If `code` means that the member was fenced or is unknown, resets the state for a rejoin and
+    /// returns `true`.
     pub(crate) fn is_sent_away(&mut self, code: ErrorCode) -> bool {
         let sent_away = matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId);
         if sent_away {
@@ -136,7 +139,7 @@ impl Member {
         sent_away
     }
 
-    /// What is to change. Nothing has changed yet.
+    /// Computes the pending assignment change without applying it.
     pub(crate) fn change(&self) -> Change {
         if self.is_fenced {
             return Change { lost: self.held.clone(), ..Change::default() };
@@ -148,7 +151,8 @@ impl Member {
         }
     }
 
-    /// The program reads these no more, and what it did with them is committed or given up. `names` are their topics'.
+    /// Records that `parts` were released and drops their uncommitted offsets. `names` maps topic
+    /// ids to names.
     pub(crate) fn gave_up(&mut self, parts: &Held, names: &BTreeMap<TopicId, String>) {
         for part in parts {
             self.held.remove(part);
@@ -159,20 +163,20 @@ impl Member {
         self.is_fenced &= !self.held.is_empty();
     }
 
-    /// The program reads these now.
+    /// Records that the application now consumes `parts`.
     pub(crate) fn took(&mut self, parts: &Held) {
         self.held.extend(parts);
     }
 
-    /// The program has dealt with everything below `offset`.
+    /// Records that the application has processed a partition up to `offset`, exclusive.
     pub(crate) fn dealt_with(&mut self, topic: &str, partition: i32, offset: i64) {
-        // What it read before it was sent away is not its own to commit.
+        // A fenced member must not commit offsets of partitions that it has lost.
         if !self.is_fenced {
             self.dealt.insert((topic.to_owned(), partition), offset);
         }
     }
 
-    /// What is to be committed; offsets of one topic stand together.
+    /// Returns the offsets to commit, sorted by topic and partition.
     pub(crate) fn uncommitted(&self) -> Vec<GroupOffset> {
         let offset = |((topic, partition), offset): (&(String, i32), &i64)| GroupOffset {
             topic: topic.clone(),
@@ -182,7 +186,7 @@ impl Member {
         self.dealt.iter().map(offset).collect()
     }
 
-    /// These offsets are on disk; the program may have gone on meanwhile.
+    /// Records a successful commit, keeping offsets that have advanced since it was sent.
     pub(crate) fn committed(&mut self, offsets: &[GroupOffset]) {
         for one in offsets {
             let place = (one.topic.clone(), one.partition);

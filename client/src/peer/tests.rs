@@ -1,4 +1,4 @@
-//! Requests leave in the order of the calls, answers come in any order, and refusals are errors.
+//! Tests of node connections: request order, out-of-order responses, error frames and timeouts.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::error::ChannelError;
 
 const ADDRESS: &str = "10.0.0.1:9500";
 
-/// The broker whose heartbeat wants no answer.
+/// Id of the broker whose heartbeat is sent without expecting a response.
 const TOLD: i32 = 7;
 
 fn config(cluster_id: Option<&str>) -> PeerConfig {
@@ -47,7 +47,8 @@ async fn next_frame(receiver: &mut Receiver, buffer: &mut BytesMut) -> Option<By
     }
 }
 
-/// Greets, takes `count` heartbeats, and answers them from the last to the first: those of broker 0 with a refusal.
+/// Accepts the handshake, reads `count` heartbeats and responds in reverse order. Broker 0's
+/// heartbeat gets an error.
 async fn serve(world: World, count: usize, seen: Rc<RefCell<Vec<i32>>>) {
     let listener = world.listen(ADDRESS.parse().unwrap(), ListenOptions::default()).await.unwrap();
     let (mut receiver, mut sender) = listener.accept().await.unwrap().split();
@@ -77,7 +78,7 @@ async fn serve(world: World, count: usize, seen: Rc<RefCell<Vec<i32>>>) {
         };
         sender.send_all(bytes.unwrap()).await.unwrap();
     }
-    // From here on nothing is answered, until the other side closes.
+    // Ignore further requests until the client closes the connection.
     while next_frame(&mut receiver, &mut buffer).await.is_some() {}
 }
 

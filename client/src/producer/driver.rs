@@ -1,4 +1,4 @@
-//! The task behind a producer: does what the accumulator says, and tells it what came of it.
+//! The producer's background task: performs the accumulator's actions and feeds the results back.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use crate::cluster::Missing;
 use crate::error::{ClientError, SendError};
 
 impl Shared {
-    /// Serves the machine until everything is done and the last handle is gone.
+    /// Drives the accumulator until the producer is closed and all records are complete.
     pub(super) async fn run(self: Rc<Self>) {
         let mut actions = Vec::new();
         loop {
@@ -35,7 +35,7 @@ impl Shared {
             let woken = self.wake.notified();
             match wake_at.map(|at| Nanos::new(at).since(self.world().now())) {
                 Some(pause) => {
-                    // An elapsed time is as good as a wake-up.
+                    // A timeout and a wake-up are handled the same way.
                     let _elapsed = self.world().timeout(pause, woken).await.is_err();
                 }
                 None => woken.await,
@@ -49,7 +49,7 @@ impl Shared {
         self.progress.notify_all();
     }
 
-    /// Does what the machine said.
+    /// Performs the accumulator's actions.
     fn carry_out(self: &Rc<Self>, actions: &mut Vec<Action<Rc<Completion>>>) {
         let (mut has_progress, mut has_failed) = (false, false);
         for action in actions.drain(..) {
@@ -74,7 +74,7 @@ impl Shared {
         }
     }
 
-    /// Hands a batch to the lane of its partition's leader.
+    /// Queues a batch for its partition's leader.
     pub(super) fn dispatch(self: &Rc<Self>, slot: SlotId, batch: BatchId, bytes: bytes::Bytes) {
         if let Some(transactions) = &self.transactions {
             transactions.begun();
@@ -105,7 +105,7 @@ impl Shared {
         Rc::clone(lane)
     }
 
-    /// Tells the machine what became of a batch; what follows from it happens at once.
+    /// Passes a batch's result to the accumulator and performs the resulting actions.
     pub(super) fn answer(self: &Rc<Self>, slot: SlotId, batch: BatchId, answer: Answer) {
         let mut actions = Vec::new();
         let now = self.world().now().get();
@@ -114,7 +114,7 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Asks who leads the partition now, unless somebody already does.
+    /// Refreshes the metadata of the slot's topic, unless a refresh is already running.
     fn refresh(self: &Rc<Self>, slot: SlotId) {
         let name = Rc::clone(&self.partitions.borrow()[slot.index()].topic);
         if !self.refreshing.borrow_mut().insert(Rc::clone(&name)) {
@@ -153,7 +153,7 @@ impl Shared {
                     shared.carry_out(&mut actions);
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "no producer id yet");
+                    tracing::debug!(%error, "InitProducerId failed; retrying");
                     shared.world().sleep(shared.config.retry_pause).await;
                 }
             }

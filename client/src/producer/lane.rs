@@ -1,4 +1,4 @@
-//! One broker's share of a producer's batches: gathered into requests, sent in order, many requests at a time.
+//! A per-broker queue that groups batches into produce requests and sends them in order, pipelined.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
@@ -16,13 +16,13 @@ use crate::config::Acks;
 use crate::error::{ChannelError, ClientError};
 use crate::view::TopicRef;
 
-/// Batches in one request, at most; brokers bound them too.
+/// Maximum number of batches per request; brokers have a limit too.
 const PARTS_MAX: usize = 1_024;
 
-/// Brokers that restart are back by then.
+/// How long a leader may be unreachable before a warning is logged; long enough for a restart.
 const COMPLAIN_AFTER: Duration = Duration::from_secs(3);
 
-/// A batch for the broker.
+/// A batch waiting to be sent to the broker.
 pub(super) struct Parcel {
     pub(super) slot: SlotId,
     pub(super) batch: BatchId,
@@ -31,13 +31,13 @@ pub(super) struct Parcel {
     pub(super) bytes: Bytes,
 }
 
-/// See the file's first line.
+/// The batches waiting to be sent to one broker.
 pub(super) struct Lane {
     broker: i32,
     queue: RefCell<VecDeque<Parcel>>,
     wake: Notify,
     is_closed: Cell<bool>,
-    /// Since when the broker cannot be reached, and whether that was told.
+    /// When the broker became unreachable, and whether a warning has been logged.
     unreached: Cell<Option<(Nanos, bool)>>,
 }
 
@@ -79,7 +79,7 @@ impl Lane {
         }
     }
 
-    /// Sends what is queued, in its order.
+    /// Sends all queued batches in order.
     async fn send_queue(&self, shared: &Rc<Shared>) {
         let peer = match shared.cluster.peer(self.broker).await {
             Ok(peer) => {
@@ -94,7 +94,8 @@ impl Lane {
         };
         while !self.queue.borrow().is_empty() {
             let admission = peer.admit().await;
-            // Chosen only now: what came while the line was busy goes with it.
+            // Build the request only after admission, so that it includes batches queued during the
+            // wait.
             let request = self.next_request(shared.config.request_bytes);
             let parts: Vec<ProducePart> = request.iter().map(Parcel::part).collect();
             let writer = shared.transactions.as_ref().and_then(|it| it.id.writer());
@@ -120,7 +121,7 @@ impl Lane {
         }
     }
 
-    /// A producer tries for minutes: whoever waits for it is told why, once.
+    /// Logs an unreachable leader. Retries can last minutes, so warn once to explain the delay.
     fn complain(&self, shared: &Shared, error: &ClientError) {
         let (now, broker) = (shared.world().now(), self.broker);
         let (since, was_told) = self.unreached.get().unwrap_or((now, false));
@@ -133,8 +134,8 @@ impl Lane {
         self.unreached.set(Some((since, was_told || tells)));
     }
 
-    /// The first parcels of the queue that fit one request: at most one batch per partition, as the protocol demands,
-    /// and no more than `bytes_max` unless one alone is larger.
+    /// Removes the batches for one request from the front of the queue: at most one per partition,
+    /// as the protocol requires, and at most `bytes_max` unless a single batch is larger.
     fn next_request(&self, bytes_max: usize) -> Vec<Parcel> {
         let mut queue = self.queue.borrow_mut();
         let mut request = Vec::new();
@@ -153,7 +154,7 @@ impl Lane {
     }
 
     fn give_back(&self, shared: &Rc<Shared>) {
-        // Taken out first: an answer may send the next batch this way.
+        // Empty the queue first, because handling a result may queue another batch.
         let parcels = std::mem::take(&mut *self.queue.borrow_mut());
         for parcel in parcels {
             shared.answer(parcel.slot, parcel.batch, Answer::NotSent);
@@ -171,7 +172,7 @@ impl Parcel {
     }
 }
 
-/// Tells the machine what became of a request's batches.
+/// Passes the results of a produce request to the accumulator.
 fn settle(
     shared: &Rc<Shared>,
     request: &[Parcel],
@@ -179,7 +180,7 @@ fn settle(
 ) {
     let acks = shared.config.acks;
     let outcomes = outcome.map_err(|error| {
-        tracing::debug!(%error, "a produce request got no answer");
+        tracing::debug!(%error, "a produce request got no response");
     });
     for (place, parcel) in request.iter().enumerate() {
         let answer = match &outcomes {
@@ -196,7 +197,7 @@ fn answer_of(produced: Option<&Produced>, acks: Acks) -> Answer {
         None if acks == Acks::None => {
             Answer::Appended(Delivered { base_offset: None, log_append_time_ms: None })
         }
-        // The broker answered, but not about this batch.
+        // The response has no entry for this batch.
         None => Answer::Lost,
         Some(produced) if produced.error.is_error() => {
             Answer::Refused(produced.error, produced.message.clone())

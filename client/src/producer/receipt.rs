@@ -1,4 +1,4 @@
-//! The promise that a record's outcome will be told.
+//! Receipts: futures that resolve to a record's delivery result.
 
 use std::cell::{OnceCell, RefCell};
 use std::future::Future;
@@ -12,19 +12,21 @@ use crate::error::SendError;
 /// Where a record was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// The topic.
+    /// The topic name.
     pub topic: Rc<str>,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
-    /// Its offset; `None` with acks 0, or when the broker no longer remembers where it put a repeated batch.
+    /// The record's offset. `None` with acks=0, or for a retried batch whose original offset the
+    /// broker no longer has.
     pub offset: Option<i64>,
-    /// Its timestamp in milliseconds since 1970: the broker's if the topic keeps append time, else the record's own.
+    /// The timestamp in Unix milliseconds: the broker's if the topic uses `LogAppendTime`,
+    /// otherwise the record's.
     pub timestamp_ms: i64,
 }
 
-/// Resolves, when awaited, to the record's [`Delivery`] or the reason why there is none. May be dropped: the record is
-/// delivered all the same.
-#[must_use = "a receipt is how a failed delivery is noticed: await it, or drop it on purpose"]
+/// A future that resolves to a record's [`Delivery`] or [`SendError`]. Dropping it does not cancel
+/// the delivery.
+#[must_use = "delivery errors are reported only through the receipt: await it, or drop it on purpose"]
 pub struct Receipt {
     completion: Rc<Completion>,
     index: u32,
@@ -36,7 +38,7 @@ impl Receipt {
         Self { completion, index, timestamp_ms }
     }
 
-    /// The outcome, if it is known already.
+    /// Returns the result without waiting, or `None` if the record is still pending.
     pub fn outcome(&self) -> Option<Result<Delivery, SendError>> {
         let parts = self.completion.parts.borrow();
         let part = parts.iter().find(|part| (part.first..part.end).contains(&self.index))?;
@@ -66,11 +68,11 @@ impl Future for Receipt {
     }
 }
 
-/// What the records of one batch share: their outcome, and who waits for it.
+/// The results and wakers shared by the receipts of one batch.
 #[derive(Debug, Default)]
 pub(super) struct Completion {
     place: OnceCell<(Rc<str>, i32)>,
-    /// One part, except for a batch that had to be split.
+    /// One result per range of records; more than one only if the batch was split.
     parts: RefCell<Vec<Part>>,
     wakers: RefCell<Vec<Waker>>,
 }
@@ -83,12 +85,12 @@ struct Part {
 }
 
 impl Completion {
-    /// Notes where the batch goes.
+    /// Records the batch's topic and partition.
     pub(super) fn name(&self, topic: &Rc<str>, partition: i32) {
         self.place.get_or_init(|| (Rc::clone(topic), partition));
     }
 
-    /// Notes what became of records `first..first + count`.
+    /// Stores the result of records `first..first + count` and wakes their receipts.
     pub(super) fn settle(&self, first: u32, count: u32, outcome: Result<Delivered, SendError>) {
         self.parts.borrow_mut().push(Part { first, end: first + count, outcome });
         let wakers = std::mem::take(&mut *self.wakers.borrow_mut());

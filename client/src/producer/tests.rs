@@ -9,7 +9,7 @@ use super::*;
 use crate::config::Acks;
 use crate::fake::{Fake, Fault};
 
-/// Runs a story against one fake broker.
+/// Runs `test` against one fake broker.
 fn story<T>(seed: u64, tell: impl AsyncFnOnce(Fake, Cluster) -> T) -> T {
     let sim = Sim::new(seed);
     let far = sim.world(NodeId(1));
@@ -17,7 +17,7 @@ fn story<T>(seed: u64, tell: impl AsyncFnOnce(Fake, Cluster) -> T) -> T {
         let fake = Fake::new();
         fake.add_topic("t", 1);
         fake.start(&far).await;
-        let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake answers");
+        let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
         tell(fake, cluster).await
     });
     outcome.expect("nothing hangs")
@@ -33,7 +33,8 @@ fn quick() -> ProducerConfig {
     }
 }
 
-/// Sends values 0 to `count`, each in a batch of its own as far as the producer lets them.
+/// Sends the values `0..count`, flushing after each so that they get separate batches where
+/// possible.
 async fn send_numbers(producer: &Producer, count: usize) -> Vec<Result<Delivery, SendError>> {
     let mut receipts = Vec::new();
     for number in 0..count {
@@ -205,7 +206,7 @@ fn a_refusal_reaches_the_records_it_concerns_and_no_others() {
         fake.plan_produces(vec![Fault::None, Fault::Refuse(ErrorCode::TopicAuthorizationFailed)]);
         let producer = Producer::new(&cluster, quick()).unwrap();
         let outcomes = send_numbers(&producer, 6).await;
-        // Later records may have gathered in the batch that is refused.
+        // The rejected batch may contain later records too.
         let (mut written, mut refused) = (Vec::new(), 0);
         for (number, outcome) in outcomes.into_iter().enumerate() {
             match outcome {

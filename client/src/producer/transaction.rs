@@ -1,13 +1,13 @@
-//! A producer's transactions: when records may be sent, and what becomes of all of them together.
+//! The producer's transaction state machine: when records may be sent, and how a transaction ends.
 //!
 //! ```text
 //!        begin           commit, abort
 //!  idle ───────▶ open ─────────────────▶ closing ─────▶ ending ─────▶ idle
-//!                 │ part of it failed       │ the same     ▲
+//!                 │ a send failed           │ likewise     ▲
 //!                 └────────▶ failed ◀───────┘              │
 //!                              └─────────── abort ─────────┘
 //! ```
-//! From everywhere it can end in *fenced*: somebody else has taken the transactional id.
+//! Any state can move to *fenced* when another producer initializes the same transactional id.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -23,39 +23,40 @@ use crate::admin::groups::GroupOffset;
 use crate::error::{ClientError, SendError, TransactionError};
 use crate::transaction::{Membership, TransactionalId};
 
-/// Where the transaction stands.
+/// The producer's transaction state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stage {
-    /// There is none.
+    /// No transaction is open.
     Idle,
-    /// It takes records.
+    /// The transaction accepts records.
     Open,
-    /// It takes no more, and those that it has are on their way.
+    /// The transaction accepts no more records and is waiting for those in flight.
     Closing,
-    /// Part of it failed: it can only be aborted.
+    /// A send or offset commit failed, so the transaction must be aborted.
     Failed(SendError),
-    /// The coordinator was asked to end it so.
+    /// EndTxn has been sent with this result.
     Ending { committed: bool },
-    /// Somebody else uses the transactional id.
+    /// Another producer has initialized the transactional id.
     Fenced,
 }
 
-/// See the file's first line.
+/// The transaction state of a transactional producer.
 pub(super) struct Transactions {
     pub(super) id: TransactionalId,
     stage: RefCell<Stage>,
-    /// Somebody begins or ends one at the moment.
+    /// Whether a `begin`, `commit`, `abort` or `send_offsets` call is in progress.
     is_busy: Cell<bool>,
-    /// Something of the open one was numbered: the coordinator may know of it, and the numbers are used up.
+    /// Whether the open transaction has sent anything. If so, it has used sequence numbers and must
+    /// be ended with EndTxn.
     is_begun: Cell<bool>,
-    /// What the open one was announced to write to, where that is asked for.
+    /// The slots that were added to the open transaction; only used with transaction version 1.
     announced: RefCell<BTreeSet<SlotId>>,
-    /// Batches that wait for it, in the order in which they are to be sent.
+    /// Batches waiting for their partition to be added, in send order.
     unannounced: RefCell<Vec<(SlotId, BatchId, Bytes)>>,
     is_announcing: Cell<bool>,
 }
 
-/// The right to begin or end a transaction: one at a time.
+/// Ensures that only one transactional call runs at a time.
 struct Turn<'a>(&'a Cell<bool>);
 
 impl Drop for Turn<'_> {
@@ -77,24 +78,24 @@ impl Transactions {
         }
     }
 
-    /// Whether a record may be sent now.
+    /// Checks that the current state allows sending records.
     pub(super) fn allow(&self) -> Result<(), TransactionError> {
         match &*self.stage.borrow() {
             Stage::Open => Ok(()),
             Stage::Failed(reason) => Err(TransactionError::Failed(Box::new(reason.clone()))),
             Stage::Fenced => Err(TransactionError::Fenced),
             Stage::Idle | Stage::Closing | Stage::Ending { .. } => {
-                Err(TransactionError::Misplaced("no transaction takes records now: begin one"))
+                Err(TransactionError::Misplaced("no transaction is accepting records; call begin first"))
             }
         }
     }
 
-    /// Whether one is open that nobody has ended.
+    /// Returns whether a transaction has begun and not yet ended.
     pub(super) fn is_open(&self) -> bool {
         !matches!(*self.stage.borrow(), Stage::Idle | Stage::Fenced)
     }
 
-    /// Notes that part of it failed; the first reason counts.
+    /// Marks the transaction as failed. The first reason is kept.
     pub(super) fn fail(&self, reason: &SendError) {
         let mut stage = self.stage.borrow_mut();
         if matches!(*stage, Stage::Open | Stage::Closing) {
@@ -102,7 +103,7 @@ impl Transactions {
         }
     }
 
-    /// Notes that part of it is about to be sent.
+    /// Records that the transaction is about to send data.
     pub(super) fn begun(&self) {
         self.is_begun.set(true);
     }
@@ -113,12 +114,12 @@ impl Transactions {
 
     fn turn(&self) -> Result<Turn<'_>, TransactionError> {
         if self.is_busy.replace(true) {
-            return Err(TransactionError::Misplaced("a transaction is being begun or ended"));
+            return Err(TransactionError::Misplaced("another transactional call is in progress"));
         }
         Ok(Turn(&self.is_busy))
     }
 
-    /// Takes in what an error says about this producer.
+    /// Moves to the fenced state if `error` is a fencing error, and returns `error`.
     fn heed(&self, error: TransactionError) -> TransactionError {
         if error == TransactionError::Fenced {
             self.go(Stage::Fenced);
@@ -128,10 +129,11 @@ impl Transactions {
 }
 
 impl Producer {
-    /// Begins a transaction: what is sent from now on counts all together, once it is committed, or not at all.
+    /// Begins a transaction (KIP-98). Records sent from now on are committed or aborted together.
     ///
-    /// The first call takes the transactional id: whoever used it before is fenced, and what it has open is aborted. So
-    /// begin before you look where another one stopped.
+    /// The first call sends InitProducerId, which fences the previous producer with this
+    /// transactional id and aborts its open transaction. Call it before reading the offsets at
+    /// which that producer stopped.
     ///
     /// ```no_run
     /// # async fn example(cluster: client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
@@ -149,8 +151,11 @@ impl Producer {
     /// ```
     ///
     /// # Errors
-    /// [`TransactionError::Fenced`]; `Misplaced` while one is open, and without a transactional id; `Cluster` if the
-    /// coordinator refuses or does not answer for [`crate::ProducerConfig::max_block`].
+    /// - [`TransactionError::Fenced`] if another producer has taken over the id.
+    /// - [`TransactionError::InvalidState`] if a transaction is open or the producer has no
+    ///   transactional id.
+    /// - [`TransactionError::Cluster`] if the transaction coordinator rejects the request or is
+    ///   unavailable for [`crate::ProducerConfig::max_block`].
     pub async fn begin(&self) -> Result<(), TransactionError> {
         let shared = &self.0.shared;
         let transactions = shared.transactions()?;
@@ -171,29 +176,35 @@ impl Producer {
         Ok(())
     }
 
-    /// Delivers what was sent in the transaction, and commits it: readers of committed records see all of it now.
+    /// Delivers the transaction's records and commits it (EndTxn), making them visible to
+    /// `read_committed` consumers.
     ///
     /// # Errors
-    /// [`TransactionError::Failed`] if a record was not delivered: then call [`Self::abort`]. `Uncertain` if no answer
-    /// came: then call this again. `Fenced`; `Misplaced` if none is open.
+    /// - [`TransactionError::Failed`] if a record was not delivered or the commit was rejected;
+    ///   call [`Self::abort`].
+    /// - [`TransactionError::Uncertain`] if no response arrived; call this method again.
+    /// - [`TransactionError::Fenced`] if another producer has taken over the id.
+    /// - [`TransactionError::InvalidState`] if no transaction is open.
     pub async fn commit(&self) -> Result<(), TransactionError> {
         self.0.shared.end_transaction(true).await
     }
 
-    /// Gives up what was sent in the transaction: readers of committed records never see any of it.
+    /// Aborts the transaction (EndTxn). `read_committed` consumers never see its records.
     ///
     /// # Errors
-    /// As [`Self::commit`], but it never fails because of records.
+    /// As [`Self::commit`], except that undelivered records are not an error.
     pub async fn abort(&self) -> Result<(), TransactionError> {
         self.0.shared.end_transaction(false).await
     }
 
-    /// Makes it part of the transaction how far `member`'s group has read: it counts when the transaction is committed.
-    /// [`crate::GroupConsumer::membership`] says who one is.
+    /// Adds a consumer group's offsets to the transaction (TxnOffsetCommit, KIP-447). They take
+    /// effect when it commits. Get `member` from [`crate::GroupConsumer::membership`].
     ///
     /// # Errors
-    /// [`TransactionError::Failed`] if the group refuses, for example because the member has lost its partitions; then the
-    /// transaction can only be aborted. `Fenced`; `Misplaced` if none is open.
+    /// - [`TransactionError::Failed`] if the group coordinator rejects the offsets, for example
+    ///   because the member has lost its partitions; call [`Self::abort`].
+    /// - [`TransactionError::Fenced`] if another producer has taken over the id.
+    /// - [`TransactionError::InvalidState`] if no transaction is open.
     pub async fn send_offsets(
         &self,
         member: &Membership,
@@ -208,7 +219,8 @@ impl Producer {
         }
         transactions.begun();
         match transactions.id.commit_offsets(member, offsets).await {
-            // One whose transaction took too long is told of a wrong epoch, too. Aborting tells the two apart.
+            // An invalid epoch can mean either fencing or a transaction timeout. The abort
+            // distinguishes the two.
             Err(TransactionError::Cluster(error)) => {
                 let reason = SendError::Cluster(error);
                 transactions.fail(&reason);
@@ -226,7 +238,7 @@ impl Shared {
         self.transactions.as_ref().ok_or(none)
     }
 
-    /// Sends nothing more of the open transaction.
+    /// Stops sending the open transaction's remaining batches.
     pub(super) fn doom(&self) {
         self.machine.borrow_mut().doom();
         self.wake.notify_one();
@@ -243,7 +255,7 @@ impl Shared {
                 return Err(TransactionError::Failed(Box::new(reason)));
             }
             Stage::Ending { committed: asked } if asked != committed => {
-                let message = "it may have ended the other way already: ask for the same again";
+                let message = "the transaction may already have ended the other way; repeat the earlier commit or abort";
                 return Err(TransactionError::Misplaced(message));
             }
             Stage::Ending { .. } => {}
@@ -260,7 +272,7 @@ impl Shared {
         {
             return Err(TransactionError::Failed(Box::new(reason.clone())));
         }
-        // The coordinator never hears of a transaction without records.
+        // An empty transaction is unknown to the coordinator and needs no EndTxn.
         if transactions.is_begun.get() {
             transactions.go(Stage::Ending { committed });
             if let Err(error) = transactions.id.end(committed).await {
@@ -271,8 +283,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether the coordinator knows that the transaction writes to this partition, or needs not. If not, the batch is sent
-    /// once it does.
+    /// Returns whether the batch can be sent now. With transaction version 1, a batch for a new
+    /// partition is queued instead and sent after AddPartitionsToTxn.
     pub(super) fn is_announced(
         self: &Rc<Self>,
         slot: SlotId,
@@ -291,7 +303,7 @@ impl Shared {
         false
     }
 
-    /// Announces partitions for as long as batches wait for it.
+    /// Sends AddPartitionsToTxn requests until no batch is waiting for one.
     async fn announce_all(self: &Rc<Self>) {
         let Some(transactions) = &self.transactions else { return };
         loop {
@@ -309,7 +321,8 @@ impl Shared {
             if outcome.is_ok() {
                 transactions.announced.borrow_mut().extend(&slots);
             }
-            // All that wait for these partitions, in their order: what comes later overtakes none of them.
+            // Release all batches waiting for these partitions in order, so that later batches
+            // cannot overtake them.
             let mut waiting = transactions.unannounced.borrow_mut();
             let (done, left) = waiting.drain(..).partition(|it| slots.contains(&it.0));
             *waiting = left;
@@ -327,14 +340,14 @@ impl Shared {
 }
 
 impl Transactions {
-    /// What follows when the coordinator did not end a transaction.
+    /// Handles a failed EndTxn request.
     fn not_ended(&self, error: TransactionError, committed: bool) -> Result<(), TransactionError> {
         Err(match error {
-            // Aborting makes the two agree again.
+            // An abort brings the producer and the coordinator back in sync.
             TransactionError::Cluster(error) if committed => {
                 let reason = SendError::Cluster(match error {
                     ClientError::Refused { code: code @ ErrorCode::InvalidTxnState, .. } => {
-                        let message = "the cluster has aborted it, most likely because it was open for too long";
+                        let message = "the coordinator aborted the transaction, most likely because it was open for too long";
                         ClientError::Refused { code, message: Some(message.to_owned()) }
                     }
                     error => error,
@@ -342,7 +355,7 @@ impl Transactions {
                 self.go(Stage::Failed(reason.clone()));
                 TransactionError::Failed(Box::new(reason))
             }
-            // Taking the id anew aborts whatever there is.
+            // Re-initializing the transactional id aborts any open transaction.
             TransactionError::Cluster(error) => {
                 self.id.wear_out();
                 self.go(Stage::Idle);
@@ -351,11 +364,12 @@ impl Transactions {
                     return Err(TransactionError::Cluster(error));
                 };
                 if self.id.must_announce() {
-                    // The coordinator never heard of this transaction.
+                    // The transaction was never started on the coordinator.
                     return Ok(());
                 }
-                // With an epoch for each transaction there is always one to abort, unless the answer to a commit was lost.
-                let message = Some("it was committed before".to_owned());
+                // With transaction version 2, an abort is only invalid if an earlier commit
+                // succeeded and its response was lost.
+                let message = Some("the transaction was already committed".to_owned());
                 TransactionError::Cluster(ClientError::Refused { code, message })
             }
             error => self.heed(error),
@@ -363,7 +377,7 @@ impl Transactions {
     }
 }
 
-/// What a batch is told whose partition could not be announced.
+/// Converts an AddPartitionsToTxn error into the result for a waiting batch.
 fn refusal(error: &TransactionError) -> Answer {
     match error {
         TransactionError::Cluster(ClientError::Refused { code, message }) => {

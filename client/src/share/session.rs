@@ -1,5 +1,5 @@
-//! What a member of a share group and the leader of partitions have agreed on: which partitions are read there, and the number
-//! of the next request. A value: it is told what happened, and says what is to be said.
+//! The client side of a share session (KIP-932): its partitions and the epoch of the next request.
+//! It does no I/O.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use protocol::error_code::ErrorCode;
 
 use crate::group::member::Held;
 
-/// The number of the request that begins a session.
+/// The share session epoch that opens a session.
 const FIRST: i32 = 0;
-/// That of the one that ends it.
+/// The share session epoch that closes a session.
 pub(crate) const LAST: i32 = -1;
 
-/// Who asks, and which request of its session this is.
+/// The group id, member id and share session epoch of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ShareWho<'a> {
     pub(crate) group: &'a str,
@@ -21,55 +21,55 @@ pub(crate) struct ShareWho<'a> {
     pub(crate) epoch: i32,
 }
 
-/// How much is wanted, and for how long a broker may wait for it.
+/// The size limits and wait time of a ShareFetch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ShareLimits {
     pub(crate) wait: Duration,
     pub(crate) bytes_max: i32,
-    /// No more than that; `None`: whole batches, as many as the broker finds good.
+    /// Strict limit on the number of records; with `None`, the broker returns whole batches.
     pub(crate) records_max: Option<i32>,
 }
 
-/// A member wants records of the partitions in its session.
+/// The parameters of a ShareFetch request.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareAsk<'a> {
     pub(crate) who: ShareWho<'a>,
     pub(crate) limits: ShareLimits,
-    /// Partitions that are read from now on, and no more.
+    /// Partitions to add to the session; `forgotten` lists those to remove.
     pub(crate) added: Held,
     pub(crate) forgotten: Held,
 }
 
-/// Records that lie one after the other and are a member's own.
+/// A contiguous range of acquired offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Acquired {
     pub(crate) first: i64,
     pub(crate) last: i64,
-    /// How often they were handed out, this time included.
+    /// The delivery count, including this delivery.
     pub(crate) deliveries: i16,
 }
 
-/// What a member got of one partition.
+/// The ShareFetch result for one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct SharePart {
     pub(crate) place: super::Place,
     pub(crate) error: ErrorCode,
-    /// Whole batches; not every record in them is this member's.
+    /// Whole batches, which may include records that this member did not acquire.
     pub(crate) records: Bytes,
     pub(crate) acquired: Vec<Acquired>,
 }
 
-/// What a member says of records of one partition.
+/// An acknowledgement of offset ranges in one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareSaid {
     pub(crate) place: super::Place,
-    /// First and last offsets.
+    /// Inclusive ranges, as (first offset, last offset).
     pub(crate) ranges: Vec<(i64, i64)>,
-    /// As the wire has it.
+    /// The acknowledge type, as sent on the wire.
     pub(crate) kind: i8,
 }
 
-/// See the file's first lines.
+/// The state of a share session with one broker.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     next: i32,
@@ -77,24 +77,26 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// The next request for records: its number, and which partitions come and go with it.
+    /// Prepares a ShareFetch for `wanted`. Returns its epoch and the partitions to add and to
+    /// remove.
     pub(crate) fn read(&mut self, wanted: &Held) -> (i32, Held, Held) {
         let (added, forgotten) = (wanted - &self.parts, &self.parts - wanted);
         self.parts.clone_from(wanted);
         (self.step(), added, forgotten)
     }
 
-    /// The next request that only says what became of records; `None` if no session has begun, so that there are none.
+    /// Returns the epoch for a ShareAcknowledge, or `None` if no session is open and so no records
+    /// are acquired.
     pub(crate) fn speak(&mut self) -> Option<i32> {
         self.is_open().then(|| self.step())
     }
 
-    /// Whether it has begun.
+    /// Returns whether the session has been opened.
     pub(crate) const fn is_open(&self) -> bool {
         self.next != FIRST
     }
 
-    /// The broker does not know of it, or cannot be heard: it begins anew.
+    /// Discards the session, so that the next fetch opens a new one.
     pub(crate) fn lose(&mut self) {
         *self = Self::default();
     }
@@ -117,7 +119,7 @@ mod tests {
         let part = |index| (TopicId::default(), index);
         let parts = |all: &[i32]| all.iter().copied().map(part).collect::<Held>();
         let mut session = Session::default();
-        assert_eq!(session.speak(), None, "nothing was handed out yet");
+        assert_eq!(session.speak(), None, "no session is open yet");
         assert_eq!(session.read(&parts(&[0, 1])), (0, parts(&[0, 1]), parts(&[])));
         assert_eq!(session.speak(), Some(1));
         assert_eq!(session.read(&parts(&[1, 2])), (2, parts(&[2]), parts(&[0])));

@@ -1,4 +1,4 @@
-//! Records that are a member's own until it says what became of them, or its time is up.
+//! Records that a share group member has acquired and must acknowledge before their lock expires.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,15 +9,16 @@ use super::Place;
 use super::session::Acquired;
 use crate::consumer::{Fetched, RecordView};
 
-/// Records of one partition that this member has and nobody else.
+/// Records of one partition that are locked to this member until they are acknowledged or the lock
+/// expires.
 #[derive(Debug, Clone)]
 pub struct Taken {
     pub(super) fetched: Fetched,
-    /// The broker that handed them out.
+    /// Id of the broker from which the records were acquired.
     pub(super) broker: i32,
     pub(super) place: Place,
     pub(super) acquired: Vec<Acquired>,
-    /// Since when, at the latest, they have been this member's own, or were last renewed.
+    /// When the request that acquired or last renewed the locks was sent.
     pub(super) locked_at: Rc<Cell<Nanos>>,
 }
 
@@ -27,12 +28,13 @@ impl Taken {
         self.fetched.topic()
     }
 
-    /// The partition.
+    /// Returns the partition index.
     pub fn partition(&self) -> i32 {
         self.fetched.partition()
     }
 
-    /// The records in offset order, each with how often it was handed out, this time included.
+    /// Returns the records in offset order, each with its delivery count (1 for the first
+    /// delivery).
     pub fn records(&self) -> impl Iterator<Item = (RecordView<'_>, i16)> {
         let mut acquired = self.acquired.iter().peekable();
         self.fetched.records().filter_map(move |record| {
@@ -42,7 +44,7 @@ impl Taken {
         })
     }
 
-    /// First and last offsets of what lies below `before`.
+    /// Returns the acquired ranges below the offset `before`, as inclusive (first, last) pairs.
     pub(super) fn ranges(&self, before: i64) -> Vec<(i64, i64)> {
         let ranges = self.acquired.iter().map(|it| (it.first, it.last.min(before - 1)));
         ranges.filter(|(first, last)| first <= last).collect()

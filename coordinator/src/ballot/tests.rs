@@ -1,4 +1,4 @@
-//! Whatever a crash or a fault leaves, nobody goes on from a vote that may be older than what was told.
+//! Tests that no crash or disk fault lets a node resume from a vote older than one it has exposed.
 
 use runtime::sim::{CrashPlan, DiskFaults, NodeId, Sim};
 
@@ -25,7 +25,7 @@ fn a_ballot_is_read_as_it_was_written() {
     assert_eq!(decode(&good[1..]), None);
 }
 
-/// V8: when a write has returned, two copies hold it, whatever the power cut takes.
+/// V8: once a write has returned, two copies of the ballot survive any power cut.
 #[test]
 fn a_ballot_is_on_disk_twice_before_it_can_be_told() {
     for seed in 0..40 {
@@ -76,11 +76,11 @@ fn a_power_cut_in_the_middle_leaves_the_old_ballot_or_the_new_one() {
 #[test]
 fn a_pair_without_a_whole_copy_is_not_trusted() {
     let whole = |sequence, term| Some((sequence, ballot(term)));
-    // Copies │ what may have been told last
+    // Copies │ term of the latest ballot that may have been exposed
     type Copies = [Option<(u64, Ballot)>; COPIES];
     let cases: [(Copies, Option<u64>); 7] = [
         ([whole(4, 4), whole(4, 4), whole(5, 5), whole(5, 5)], Some(5)),
-        // Writing 6 was cut short.
+        // The write of sequence 6 was interrupted.
         ([None, whole(4, 4), whole(5, 5), whole(5, 5)], Some(5)),
         ([whole(6, 6), None, whole(5, 5), whole(5, 5)], Some(6)),
         ([whole(4, 4), None, None, whole(5, 5)], Some(5)),

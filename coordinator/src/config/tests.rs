@@ -6,15 +6,15 @@ fn a_quorum_is_read_and_written_by_number() {
     assert_eq!(quorum.to_string(), "1@a.b:65535,2@[::1]:2,3@c:3");
     let cases = [
         ("", "it is empty"),
-        ("a:1", "no number"),
+        ("a:1", "no coordinator ID"),
         ("0@a:1", "above 0"),
         ("x@a:1", "above 0"),
         ("1@a", "no HOST:PORT"),
         ("1@:5", "no HOST:PORT"),
         ("1@a:0", "no HOST:PORT"),
         ("1@a:70000", "no HOST:PORT"),
-        ("1@a:1,1@b:1", "number is there twice"),
-        ("1@a:1,2@a:1", "address is there twice"),
+        ("1@a:1,1@b:1", "duplicate coordinator ID"),
+        ("1@a:1,2@a:1", "duplicate address"),
         ("1@a:1,2@a:2,3@a:3,4@a:4,5@a:5,6@a:6,7@a:7,8@a:8,9@a:9,10@a:10", "more than 9"),
     ];
     for (text, why) in cases {

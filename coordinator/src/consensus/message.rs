@@ -1,4 +1,4 @@
-//! Messages between members, as frames of the native protocol: encoded here, never by the library.
+//! Raft messages as native protocol frames, using our own encoding instead of the `raft` crate's.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use protocol::native::raft::{Entry, Message as Body, MessageView, Snapshot};
 use protocol::native::{Encoder, Frame, FrameError};
 use raft::eraftpb::{self, EntryType, MessageType};
 
-/// What members tell each other. Anything else that the library knows is for inside one of them.
+/// The message types sent between nodes. All other types are local to one node.
 const KINDS: &[MessageType] = &[
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -22,7 +22,7 @@ const KINDS: &[MessageType] = &[
     MessageType::MsgRequestPreVoteResponse,
 ];
 
-/// One message, on its way.
+/// A Raft message.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Message(eraftpb::Message);
 
@@ -43,7 +43,7 @@ impl fmt::Debug for Message {
     }
 }
 
-/// A snapshot that a leader offers.
+/// The metadata of a snapshot offered by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Offer {
     pub(crate) from: u64,
@@ -60,17 +60,18 @@ impl Message {
         self.0
     }
 
-    /// The member it is for.
+    /// The recipient's disk ID.
     pub(crate) fn to(&self) -> u64 {
         self.0.to
     }
 
-    /// The member that sent it.
+    /// The sender's disk ID.
     pub(crate) fn from(&self) -> u64 {
         self.0.from
     }
 
-    /// The snapshot it offers, whose data must be here before the message is taken in.
+    /// The snapshot that the message offers, if any. Its data must be fetched before the message is
+    /// processed.
     pub(crate) fn offer(&self) -> Option<Offer> {
         if self.0.get_msg_type() != MessageType::MsgSnapshot {
             return None;
@@ -79,15 +80,16 @@ impl Message {
         Some(Offer { from: self.0.from, index: about.index, term: about.term })
     }
 
-    /// Whether a leader believes that this disk has more than it does: it has lost something, and must not go on.
+    /// Whether this heartbeat's commit index exceeds the local log, which means that the disk has
+    /// lost entries and the node must stop.
     pub(super) fn is_beyond(&self, last_index: u64) -> bool {
         self.0.get_msg_type() == MessageType::MsgHeartbeat && self.0.commit > last_index
     }
 
-    /// The frame's head, and the payload to send behind it.
+    /// Encodes the frame's head; [`Self::payload`] must be sent after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// Returns [`FrameError::TooLarge`] if the message exceeds the frame size limit.
     pub(crate) fn encode<'e>(&self, encoder: &'e mut Encoder) -> Result<&'e [u8], FrameError> {
         let Self(it) = self;
         let entries: Vec<Entry<'_>> = it.entries.iter().map(entry).collect();
@@ -119,16 +121,16 @@ impl Message {
         body.encode(encoder)
     }
 
-    /// What follows the head: each entry's data and context.
+    /// The payload that follows the head: each entry's data and context.
     pub(crate) fn payload(&self) -> Vec<Bytes> {
         let parts = self.0.entries.iter().flat_map(|it| [it.data.clone(), it.context.clone()]);
         parts.filter(|part| !part.is_empty()).collect()
     }
 
-    /// Reads a message; `None` if it is of a kind that no member sends.
+    /// Decodes a message. Returns `None` for a type that nodes never send to each other.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame is malformed.
     pub(crate) fn read(frame: &Frame<'_>) -> Result<Option<Self>, FrameError> {
         let view = MessageView::read(frame)?;
         let body = view.fixed();

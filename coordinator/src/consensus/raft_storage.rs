@@ -1,4 +1,4 @@
-//! The log as the library reads it: in memory, from the last snapshot but one on.
+//! The in-memory log that the `raft` crate reads. It starts at the second-newest snapshot.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,22 +9,22 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::raft_log::Recovered;
 
-/// What an entry takes in a message beside its data.
+/// Per-entry overhead in a message, in addition to the entry's data.
 const ENTRY_BYTES: u64 = 32;
 
-/// Shared between the library, which reads, and the consensus, which writes.
+/// Log storage shared by the `raft` crate, which reads it, and `Consensus`, which writes it.
 #[derive(Clone, Default)]
 pub(super) struct RaftStorage(Rc<RefCell<Inner>>);
 
 #[derive(Default)]
 struct Inner {
     hard_state: HardState,
-    /// Of the start; the library keeps it up to date from there on.
+    /// The membership at startup. The `raft` crate tracks later changes itself.
     conf_state: ConfState,
-    /// Index and term of the entry before the first one here.
+    /// Index and term of the entry that precedes the first stored entry.
     base: (u64, u64),
     entries: VecDeque<Entry>,
-    /// For members that need entries which are gone.
+    /// The snapshot offered to followers that need compacted entries.
     offered: SnapshotMetadata,
     wanted: bool,
 }
@@ -48,7 +48,7 @@ impl RaftStorage {
         self.0.borrow_mut().hard_state = hard_state;
     }
 
-    /// A snapshot takes the place of everything.
+    /// Replaces the whole log with a snapshot.
     pub(super) fn install(&self, snapshot: &SnapshotMetadata) {
         let mut inner = self.0.borrow_mut();
         inner.entries.clear();
@@ -56,7 +56,7 @@ impl RaftStorage {
         inner.offered = snapshot.clone();
     }
 
-    /// Puts entries in the place of what was at their indexes and after them.
+    /// Appends entries, first truncating the log at the index of the first one.
     pub(super) fn append(&self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let mut inner = self.0.borrow_mut();
@@ -74,7 +74,7 @@ impl RaftStorage {
         offered.set_conf_state(conf_state);
     }
 
-    /// Drops the entries up to `index`, as far as they are here.
+    /// Discards the stored entries up to and including `index`.
     pub(super) fn forget(&self, index: u64) {
         let mut inner = self.0.borrow_mut();
         while inner.entries.front().is_some_and(|entry| entry.index <= index) {
@@ -121,7 +121,7 @@ impl Storage for RaftStorage {
         for index in low..high {
             let entry = inner.entry(index).ok_or(Error::Store(StorageError::Unavailable))?;
             let bytes = (entry.data.len() + entry.context.len()) as u64 + ENTRY_BYTES;
-            // The first always goes, however large it is.
+            // Always include the first entry, however large.
             if !taken.is_empty() && bytes > room {
                 break;
             }
@@ -151,12 +151,13 @@ impl Storage for RaftStorage {
         Ok(self.0.borrow().last_index())
     }
 
-    /// The snapshot's description: its data is fetched by whoever needs it. A member takes only one that names it.
+    /// Returns only the snapshot's metadata; the follower fetches the data separately. A follower
+    /// accepts a snapshot only if it is in the snapshot's membership.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let mut inner = self.0.borrow_mut();
         let members = inner.offered.get_conf_state();
         let named = members.voters.contains(&to) || members.learners.contains(&to);
-        // It must also meet the entries that are here.
+        // The snapshot must also connect to the stored entries without a gap.
         let index = inner.offered.index;
         if !named || index == 0 || index < request_index || index < inner.base.0 {
             inner.wanted = true;

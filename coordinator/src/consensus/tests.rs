@@ -1,5 +1,5 @@
-//! Members in one process: what they want is carried out late, lost, doubled and reordered, and what one has committed
-//! no other ever commits differently.
+//! Runs Raft nodes in one process with delayed, lost, duplicated and reordered effects, and checks
+//! that they never commit conflicting entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ fn member(disk: u64, all: &[u64], seed: u64) -> Consensus {
     Consensus::new(disk, (1, 0), Some(&founded(all)), seed).unwrap()
 }
 
-/// V8: the answer to a candidate may leave only after the ballot that says the same.
+/// V8: a vote response may be sent only after the matching ballot is durable.
 #[test]
 fn a_vote_waits_for_the_ballot() {
     let (mut candidate, mut voter) = (member(1, &[1, 2, 3], 1), member(2, &[1, 2, 3], 2));
@@ -36,13 +36,13 @@ fn a_vote_waits_for_the_ballot() {
             assert!(voter.step(letter));
         }
         while let Some(effects) = voter.effects() {
-            assert!(effects.to_send.is_empty(), "who does not lead sends nothing at once");
+            assert!(effects.to_send.is_empty(), "a non-leader must persist before sending");
             if let Some((term, vote)) = effects.ballot
                 && vote == 1
             {
                 votes.insert(term);
                 assert_eq!(term, voter.term());
-                assert!(!effects.to_send_after.is_empty(), "the vote goes with its ballot");
+                assert!(!effects.to_send_after.is_empty(), "the vote must wait for its ballot");
             }
             voter.persisted(effects.number);
             for letter in effects.to_send_after {
@@ -79,7 +79,7 @@ fn messages_survive_their_frames() {
     assert!(seen > 3, "{seen}");
 }
 
-/// A write that is under way, or a message.
+/// A pending disk write or an undelivered message.
 enum Flying {
     Written { member: usize, number: u64, after: Vec<Message> },
     Message(Message),
@@ -96,7 +96,7 @@ impl Dice {
     }
 }
 
-/// Runs three or five members through `steps` of disorder; how many entries were committed.
+/// Runs three or five nodes for `steps` random steps and returns the number of committed entries.
 fn disorder(seed: u64, steps: usize) -> usize {
     let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let disks: Vec<u64> = (1..=if dice.roll(2) == 0 { 3 } else { 5 }).collect();
@@ -114,7 +114,7 @@ fn disorder(seed: u64, steps: usize) -> usize {
             _ if !flying.is_empty() => {
                 let chosen = dice.roll(flying.len());
                 match flying.swap_remove(chosen) {
-                    // Writes of one member end in order.
+                    // A node's writes complete in order.
                     Flying::Written { member, number, after }
                         if number == written_of[member] + 1 =>
                     {
@@ -162,5 +162,5 @@ fn disorder(seed: u64, steps: usize) -> usize {
 fn nothing_is_committed_twice_differently() {
     let committed: usize = (0..200).map(|seed| disorder(seed, 10_000)).sum();
     assert!(committed > 5_000, "{committed}");
-    assert_eq!(disorder(7, 10_000), disorder(7, 10_000), "a seed repeats itself");
+    assert_eq!(disorder(7, 10_000), disorder(7, 10_000), "a seed must be deterministic");
 }

@@ -1,4 +1,4 @@
-//! A table of quorums, what is asked, and the one step that comes next.
+//! Table-driven tests of the next membership step for a given quorum and requests.
 
 use super::*;
 
@@ -6,7 +6,8 @@ fn member(id: u32) -> Member {
     Member { id, address: format!("{id}:1") }
 }
 
-/// Disks are written as number and letter: `1a` is the first disk of coordinator 1.
+/// Parses a disk name made of a coordinator ID and a suffix: `1a` is the first disk of
+/// coordinator 1.
 fn disk(name: &str) -> u64 {
     let (id, letter) = name.split_at(1);
     id.parse::<u64>().unwrap() * 100 + u64::from(letter.as_bytes()[0])
@@ -16,7 +17,7 @@ fn id(disk: u64) -> u32 {
     u32::try_from((disk - 97) / 100).unwrap()
 }
 
-/// Voters, learners, who lives, how far everybody is that is not at the end.
+/// Computes the next step from lists of voters, learners, unresponsive disks and lagging disks.
 fn next(
     (voters, learners, dead, behind): (&str, &str, &str, &str),
     requests: &QuorumRequests,
@@ -61,27 +62,27 @@ fn one_step_after_the_other() {
     let moved =
         |name: &str| Some(Step::Change(Change::Move { disk: disk(name), member: elsewhere(name) }));
     let three = "1a 2a 3a";
-    // Voters, learners, silent, behind │ requests │ next
+    // Voters, learners, unresponsive, lagging │ requests │ next step
     let cases = [
         ((three, "", "", ""), none(), None),
-        // A stranger is let in by name only.
+        // An unknown coordinator joins only if an operator has added it.
         ((three, "", "", ""), applies("4a"), None),
         ((three, "", "", ""), invited("4a"), listen("4a")),
         ((three, "4a", "", "4a"), none(), None),
         ((three, "4a", "", ""), none(), vote("4a")),
-        // Another disk of a known coordinator, but only if the old one is silent.
+        // A new disk of a known coordinator joins only if the old disk is unresponsive.
         ((three, "", "", ""), applies("3b"), None),
         ((three, "", "3a", ""), applies("3b"), listen("3b")),
         ((three, "3b", "3a", "3b"), none(), None),
         ((three, "3b", "3a", ""), none(), remove("3a")),
         (("1a 2a", "3b", "", ""), none(), vote("3b")),
         ((three, "3b", "", ""), none(), None),
-        // The new disk is gone as well, before it voted.
+        // The new disk also disappears before it is promoted.
         ((three, "3b", "3a 3b", ""), applies("3c"), remove("3b")),
-        // At home elsewhere.
+        // Address changes.
         ((three, "", "", ""), moves("2a"), moved("2a")),
         ((three, "", "", ""), applies("2a"), None),
-        // Out.
+        // Removal.
         ((three, "", "", ""), leaving(2), remove("2a")),
         ((three, "", "", "2a"), leaving(1), Some(Step::HandOver(disk("3a")))),
         ((three, "", "2a 3a", ""), leaving(1), None),

@@ -1,4 +1,4 @@
-//! The log comes back as it was, with or without snapshots, and says so if it cannot.
+//! Tests that recovery restores the log, with or without snapshots, and reports when it cannot.
 
 use std::path::Path;
 
@@ -45,8 +45,8 @@ async fn write_snapshot(snapshots: &Snapshots, index: u64, term: u64) {
     snapshots.write(index, bytes).await.unwrap();
 }
 
-/// What a raft_log with these lines and snapshots comes to: the snapshot's index, the entries by index and term, and what
-/// is committed.
+/// Recovers a log with these records and snapshots. Returns the snapshot's index, the entries'
+/// indexes and terms, and the commit index.
 fn recover(lines: &[Line], snapshots: &[(u64, u64)]) -> Result<Option<Summary>, String> {
     let sim = Sim::new(1);
     let recovered = sim.run(|world| async move {
@@ -68,17 +68,17 @@ fn recover(lines: &[Line], snapshots: &[(u64, u64)]) -> Result<Option<Summary>, 
 
 type Summary = (u64, Vec<(u64, u64)>, u64);
 
-/// Lines, the snapshots that are whole, and what is expected.
+/// The records, the intact snapshots and the expected result.
 type Case<T> = (Vec<Line>, &'static [(u64, u64)], T);
 
 #[test]
 fn lines_come_to_what_counts() {
     let first = || base(1, 1, true);
-    // Lines │ snapshots │ the snapshot taken, the entries after it, what is committed
+    // Records │ snapshots │ chosen snapshot, entries after it, commit index
     let cases: Vec<Case<Summary>> = vec![
         (vec![first()], &[(1, 1)], (1, vec![], 1)),
         (vec![first(), line(2, 1, 1), line(3, 1, 2)], &[(1, 1)], (1, vec![(2, 1), (3, 1)], 2)),
-        // A new leader's entry replaces what was at its place and after it.
+        // A new leader's entry replaces the entries at its index and above.
         (
             vec![first(), line(2, 1, 1), line(3, 1, 1), line(4, 1, 1), line(3, 2, 2)],
             &[(1, 1)],
@@ -89,13 +89,13 @@ fn lines_come_to_what_counts() {
             &[(1, 1), (2, 1)],
             (2, vec![(3, 1), (4, 1)], 3),
         ),
-        // The newest snapshot is lost: the one before it leads to the same.
+        // The newest snapshot is lost, but the previous one leads to the same state.
         (
             vec![first(), line(2, 1, 1), line(3, 1, 2), base(2, 1, false), line(4, 1, 3)],
             &[(1, 1)],
             (1, vec![(2, 1), (3, 1), (4, 1)], 3),
         ),
-        // One from another coordinator: what stood before says nothing any more.
+        // A snapshot from the leader invalidates all earlier records.
         (
             vec![first(), line(2, 1, 1), line(9, 1, 1), base(7, 3, true), line(8, 3, 7)],
             &[(1, 1), (7, 3)],
@@ -111,10 +111,10 @@ fn lines_come_to_what_counts() {
 #[test]
 fn what_is_missing_is_said() {
     let cases: Vec<Case<&str>> = vec![
-        (vec![base(1, 1, true), line(2, 1, 1)], &[], "no snapshot is whole"),
+        (vec![base(1, 1, true), line(2, 1, 1)], &[], "no snapshot is intact"),
         (vec![base(1, 1, true), line(3, 1, 1)], &[(1, 1)], "entries after 1 are missing"),
-        // The snapshot that replaced everything is lost: the older one does not lead there.
-        (vec![base(1, 1, true), base(7, 3, true)], &[(1, 1)], "no snapshot is whole"),
+        // The snapshot that replaced the log is lost, and the older one cannot substitute for it.
+        (vec![base(1, 1, true), base(7, 3, true)], &[(1, 1)], "no snapshot is intact"),
     ];
     for (lines, snapshots, why) in cases {
         let error = recover(&lines, snapshots).unwrap_err();

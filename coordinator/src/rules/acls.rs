@@ -1,4 +1,4 @@
-//! Rules about who may do what are added and removed (CreateAcls, DeleteAcls).
+//! Handles CreateAcls and DeleteAcls.
 
 use metadata::acl::{ANY, Acl, AclFilter, AddressRange, CLUSTER, ResourceType};
 use metadata::record::Record;
@@ -6,13 +6,14 @@ use protocol::ErrorCode;
 
 use super::{Draft, Refusal};
 
-/// How many rules one request may add or remove, as in Kafka.
+/// The maximum number of ACLs that one request may create or delete, as in Kafka.
 pub const ACLS_PER_REQUEST: usize = 10_000;
-/// How many rules a cluster may have: every shard of every broker keeps them all.
+/// The maximum number of ACLs in a cluster. Every shard of every broker holds all of them.
 pub const ACLS_MAX: usize = 100_000;
-/// The longest text of a rule, in bytes.
+/// The maximum length of an ACL's name, principal or host, in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
-/// What the rules that one request removes may take, in bytes: the reply names them all.
+/// The maximum total size of the ACLs that one request deletes, in bytes, because the reply lists
+/// them all.
 const REMOVED_BYTES_MAX: usize = 2 << 20;
 
 impl Draft<'_> {
@@ -29,14 +30,15 @@ impl Draft<'_> {
             return Ok(());
         }
         if self.image.acls().len() >= ACLS_MAX {
-            let message = format!("A cluster has at most {ACLS_MAX} rules.");
+            let message = format!("A cluster has at most {ACLS_MAX} ACLs.");
             return Err(Refusal::new(ErrorCode::PolicyViolation, message));
         }
         self.decide(Record::AclAdded(acl.clone()));
         Ok(())
     }
 
-    /// What each filter removed. A rule that fits several of them is named by the first.
+    /// Returns the ACLs that each filter deleted. An ACL that matches several filters is reported
+    /// for the first.
     pub(super) fn delete_acls(&mut self, filters: &[AclFilter]) -> Vec<Result<Vec<Acl>, Refusal>> {
         let (mut count, mut bytes) = (0, 0);
         let one = |filter: &AclFilter| {
@@ -87,7 +89,7 @@ fn check(acl: &Acl) -> Result<(), Refusal> {
         );
     }
     if [&acl.name, principal, &acl.entry.host].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
-        return refuse("A name in a rule is too long.");
+        return refuse("A name in the ACL is too long.");
     }
     Ok(())
 }

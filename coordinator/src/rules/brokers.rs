@@ -1,4 +1,4 @@
-//! Brokers come, serve, leave and are forgotten; leaderships and in-sync sets follow.
+//! Broker registration, state changes and removal, with the resulting leader and ISR changes.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +17,14 @@ impl Draft<'_> {
         let broker = record.broker;
         self.check_directory(&record)?;
         self.fix_minimum();
-        // Another disk has nothing of what this broker was known to have (KIP-903).
+        // A different directory id means that the broker has none of its previous data (KIP-903).
         let known = self.image.broker(broker).filter(|it| it.directory == record.directory);
         let lost = if known.is_some() { lost } else { Lost::Everything };
         record.served = known.map_or(0, |it| it.served);
         let is_older_copy = record.epoch < record.served;
         let epoch = self.image.version().plus(1).get();
-        // The only broker there is goes on leading what it led: nobody else can, and nobody saw what it did not have on disk.
+        // A sole broker keeps its leaderships: no other broker can lead, and no client saw data
+        // that was not on its disk.
         let is_alone = self.image.brokers().all(|other| other.broker == broker);
         let state = if is_alone { BrokerState::Serving } else { BrokerState::Fenced };
         (record.epoch, record.state) = (epoch, state);
@@ -35,9 +36,10 @@ impl Draft<'_> {
         };
         for seat in self.seats(|partition| partition.replicas.contains(&broker)) {
             self.reseat(seat, |partition| {
-                // What a copy from before lacks nobody has who holds a partition alone.
+                // An outdated directory copy matters only if another replica could have the missing
+                // records.
                 let outdated = is_older_copy && partition.replicas.len() > 1;
-                // Seeded bug 8 believes the last member whatever it lost.
+                // Seeded bug 8 keeps the last ISR member even though it lost records.
                 let believed =
                     mutation::on(Bug::LastReplicaTrusted) && partition.in_sync == [broker];
                 if (misses(&seat.id) || outdated) && !believed {
@@ -49,8 +51,8 @@ impl Draft<'_> {
         Ok(epoch)
     }
 
-    /// One id is one broker with one directory. While the one that is known lives, another is refused, or the two
-    /// would throw each other's replicas out.
+    /// Rejects a second broker with the same id while the registered one is alive, because the two
+    /// would evict each other's replicas. Also rejects a directory id that another broker uses.
     fn check_directory(&self, record: &BrokerRecord) -> Result<(), Refusal> {
         let refuse = |message| Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, message));
         let known = self.image.broker(record.broker);
@@ -75,8 +77,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Has the cluster say what `min.insync.replicas` is where no topic does, so that every leader and the controller
-    /// take the same number whatever their configuration files say.
+    /// Stores a cluster-wide default for `min.insync.replicas`, so that all leaders and the
+    /// controller use the same value regardless of their configuration files.
     fn fix_minimum(&mut self) {
         let resource = Resource::BrokerDefault;
         if self.image.configs(&resource).is_some_and(|configs| configs.contains_key(MIN_IN_SYNC)) {
@@ -88,8 +90,8 @@ impl Draft<'_> {
         self.decide(Record::ConfigSet { resource, key: MIN_IN_SYNC.to_owned(), value });
     }
 
-    /// Notes what a broker may do. A step that leads nowhere, or is for an older registration, is passed over: whoever
-    /// sent it did not know better.
+    /// Changes a broker's state. Ignores invalid transitions and stale broker epochs, which come
+    /// from senders with outdated information.
     pub(super) fn set_state(&mut self, broker: BrokerId, epoch: i64, state: BrokerState) {
         let Some(known) = self.image.broker(broker).filter(|known| known.epoch == epoch) else {
             return;
@@ -104,7 +106,7 @@ impl Draft<'_> {
         };
         if possible {
             let mut record = BrokerRecord { state, ..known.clone() };
-            // Who asks to serve has noted its registration on disk.
+            // A broker requests unfencing only after persisting its broker epoch.
             if state == BrokerState::Serving && self.image.formats() >= formats::REGISTRATIONS {
                 record.served = epoch;
             }
@@ -115,8 +117,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Takes replicas out of their sets that lost records, as long as another member has everything, and keeps their leaders
-    /// from taking them in for what they said before. The last one stays: what is left there is all there is.
+    /// Removes replicas that lost records from the ISR and the eligible set, and bumps the leader
+    /// epoch so that their earlier progress reports are discarded. The last in-sync replica stays,
+    /// because no other copy exists.
     pub(super) fn give_up(&mut self, broker: BrokerId, epoch: i64, logs: &[TopicPartition]) {
         if self.image.broker(broker).is_none_or(|known| known.epoch != epoch) {
             return;
@@ -131,7 +134,7 @@ impl Draft<'_> {
             self.reseat(seat, |partition| {
                 partition.in_sync.retain(|it| *it != broker);
                 partition.eligible.retain(|it| *it != broker);
-                // What the replica said of its disk must not count any more, whoever leads.
+                // Bump the epoch so that no leader uses the replica's earlier progress reports.
                 partition.leader_epoch =
                     partition.leader_epoch.next().expect("leaders change less than 2^31 times");
             });

@@ -1,4 +1,5 @@
-//! Configs change: all of a resource's at once (AlterConfigs), or one by one (IncrementalAlterConfigs, KIP-339).
+//! Handles AlterConfigs, which replaces all configs of a resource, and IncrementalAlterConfigs
+//! (KIP-339).
 
 use metadata::config::{
     Change, ConfigKey, Kind, broker_key, canonical, check_broker_configs, check_broker_value,
@@ -72,7 +73,8 @@ impl Draft<'_> {
             }
         }
         if before.get(MIN_IN_SYNC) != after.get(MIN_IN_SYNC) {
-            // Where the in-sync set is large enough now, records are committed without those that were eligible.
+            // If the ISR now meets the minimum, records can commit without the eligible replicas,
+            // so re-evaluate those partitions.
             let open = |it: &Partition| !it.eligible.is_empty() || !it.target.is_empty();
             for seat in self.seats(open) {
                 self.reseat(seat, |_| {});
@@ -81,7 +83,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Every leader and the controller must take the same `min.insync.replicas`, so there is one for all brokers.
+    /// All leaders and the controller must use the same `min.insync.replicas`, so it can be neither
+    /// set per broker nor removed cluster-wide.
     fn check_minimum(
         &self,
         resource: &Resource,
@@ -154,7 +157,7 @@ impl Draft<'_> {
         after: &ConfigMap,
     ) -> Result<(), Refusal> {
         if let Resource::Topic(_) = resource {
-            // What an older release has taken, and this one does not know, hinders no other change.
+            // An unknown config that an older release accepted must not block other changes.
             let is_old = |name: &String| topic_key(name).is_none() && before.contains_key(name);
             let known = after.iter().filter(|(name, _)| !is_old(name));
             let known = known.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -202,7 +205,7 @@ impl Draft<'_> {
     }
 }
 
-/// What is known of a resource's config.
+/// Looks up the definition of a resource's config.
 fn key_of(resource: &Resource, name: &str) -> Option<&'static ConfigKey> {
     match resource {
         Resource::Topic(_) => topic_key(name),
@@ -213,7 +216,7 @@ fn key_of(resource: &Resource, name: &str) -> Option<&'static ConfigKey> {
     }
 }
 
-/// What can be said without looking at the values: no config twice, no null.
+/// Rejects duplicate keys and null values.
 fn check_operations(operations: &[ConfigOperation]) -> Result<(), Refusal> {
     let named = counted(operations.iter().map(|operation| operation.key.as_str()));
     if named.values().any(|&times| times > 1) {

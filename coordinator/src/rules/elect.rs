@@ -1,4 +1,4 @@
-//! Leaders are elected on request (ElectLeaders, KIP-460): the preferred replica, or any that lives.
+//! Handles ElectLeaders (KIP-460): preferred and unclean leader elections.
 
 use metadata::control::Election;
 use metadata::image::Partition;
@@ -68,7 +68,7 @@ impl Draft<'_> {
                         "No replica of the partition is alive.",
                     );
                 };
-                // From here on its log is what was committed; the others follow it, and may have to forget.
+                // The winner's log becomes authoritative; other replicas may have to truncate.
                 self.reseat(seat, |record| {
                     record.in_sync = vec![winner];
                     record.eligible.clear();

@@ -1,4 +1,4 @@
-//! Features: what a cluster agrees on before its brokers use it, and how the levels change (UpdateFeatures, KIP-584).
+//! Cluster-wide feature levels and their updates (UpdateFeatures, KIP-584).
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use protocol::formats::FORMATS;
 use super::{Draft, Mode, Refusal};
 
 impl Draft<'_> {
-    /// Changes all levels, or none. A feature that is named twice gets the level that is named last.
+    /// Applies all updates or none. If a feature is listed twice, the last entry wins.
     pub(super) fn update_features(
         &mut self,
         updates: &[FeatureUpdate],
@@ -58,7 +58,7 @@ impl Draft<'_> {
         }
         if name == FORMATS && *level < now {
             return Err(
-                "There is no way back: members have written what an older release cannot read."
+                "The format level cannot be downgraded: nodes have written data that an older release cannot read."
                     .to_owned(),
             );
         }

@@ -1,7 +1,8 @@
-//! A leader changes its partitions' in-sync sets (AlterPartition, KIP-497, KIP-841, KIP-903).
+//! Handles a leader's ISR changes (AlterPartition; KIP-497, KIP-841, KIP-903).
 //!
-//! The change is compared with what the leader knew and refused if anything has happened since. Who joins must serve,
-//! under the very registration that the leader heard from: a replica that was fenced meanwhile may have lost its log.
+//! A change is rejected if the leader's epochs are stale. A replica may join only if it is unfenced
+//! and has the broker epoch that the leader saw, because a replica that was fenced in between may
+//! have lost its log.
 
 use metadata::control::{AlterInSync, InSyncChange, InSyncState};
 use metadata::image::Partition;
@@ -71,7 +72,7 @@ impl Draft<'_> {
         if twice || !known || !members.iter().any(|(member, _)| *member == leader) {
             return Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                "The in-sync set must have the leader and other replicas, each once.",
+                "The ISR must include the leader and contain only distinct replicas of the partition.",
             ));
         }
         for (member, epoch) in members {
@@ -79,13 +80,13 @@ impl Draft<'_> {
             let current = registered.is_some_and(|it| *epoch == -1 || it.epoch == *epoch)
                 || mutation::on(Bug::StaleBrokerJoinsIsr);
             let state = self.state(*member);
-            // A leader that wants to leave may take in the one that will follow it.
+            // A leader in controlled shutdown may add the replica that will succeed it.
             let serves = state == BrokerState::Serving
                 || (state == BrokerState::Leaving && *member == leader);
             if !current || !serves {
                 return Err(Refusal::new(
                     ErrorCode::IneligibleReplica,
-                    format!("Broker {member} does not serve under the epoch {epoch}."),
+                    format!("Broker {member} is not active with broker epoch {epoch}."),
                 ));
             }
         }
@@ -93,7 +94,7 @@ impl Draft<'_> {
     }
 }
 
-/// Whether the leader knew what it wants to change.
+/// Checks that the request comes from the current leader and has the current epochs.
 fn check_epochs(
     partition: &Partition,
     leader: BrokerId,
@@ -103,16 +104,16 @@ fn check_epochs(
     if change.leader_epoch > partition.leader_epoch
         || change.partition_epoch > partition.partition_epoch
     {
-        return refuse(ErrorCode::NotController, "The leader knows more than this controller.");
+        return refuse(ErrorCode::NotController, "The leader's epoch is newer than this controller's.");
     }
     if change.leader_epoch < partition.leader_epoch {
         return refuse(ErrorCode::FencedLeaderEpoch, "A newer leader epoch has begun.");
     }
     if partition.leader != Some(leader) {
-        return refuse(ErrorCode::InvalidRequest, "Only the leader may change the in-sync set.");
+        return refuse(ErrorCode::InvalidRequest, "Only the leader may change the ISR.");
     }
     if change.partition_epoch < partition.partition_epoch {
-        return refuse(ErrorCode::InvalidUpdateVersion, "The partition has changed since.");
+        return refuse(ErrorCode::InvalidUpdateVersion, "The partition epoch is stale.");
     }
     Ok(())
 }

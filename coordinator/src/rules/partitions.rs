@@ -1,4 +1,4 @@
-//! Topics grow.
+//! Handles CreatePartitions.
 
 use metadata::control::AddPartitions;
 use metadata::topic_name;
@@ -31,7 +31,8 @@ impl Draft<'_> {
         results
     }
 
-    /// The topic, how many partitions it has, and who holds the new ones.
+    /// Validates the request. Returns the topic id, the current partition count and the replicas of
+    /// the new partitions.
     fn plan_growth(
         &mut self,
         request: &AddPartitions,
@@ -45,7 +46,7 @@ impl Draft<'_> {
             );
         };
         if topic_name::is_internal(&request.topic) {
-            // Groups and transactions would look for their home in another partition.
+            // Adding partitions would change which partition stores each group and transaction.
             return refuse(
                 ErrorCode::InvalidPartitions,
                 format!(

@@ -1,4 +1,4 @@
-//! Which brokers hold a new partition: spread evenly over brokers and racks, or as the client says.
+//! Replica placement for new partitions: balanced across brokers and racks, or assigned manually.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,12 @@ use protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 use super::{Draft, Refusal};
 
 impl Draft<'_> {
-    /// Brokers for `count` new partitions with `factor` replicas each: leaders and replicas are spread evenly, and the
-    /// replicas of a partition over as many racks as there are.
+    /// Assigns `count` new partitions with `factor` replicas each. Leaders and replicas are
+    /// balanced, and each partition's replicas span as many racks as possible.
     ///
-    /// The broker that leads the fewest partitions begins; each partition moves on by one, and each lap shifts the
-    /// followers by one more, so that the leaderships of a broker that fails do not all go to the same neighbour.
+    /// Assignment starts at the broker with the fewest leaderships and proceeds round-robin. Each
+    /// round shifts the followers by one more position, so that a failed broker's leaderships do
+    /// not all move to the same broker.
     pub(super) fn spread(
         &mut self,
         count: usize,
@@ -36,7 +37,8 @@ impl Draft<'_> {
         Ok((0..count).map(replicas).collect())
     }
 
-    /// The brokers that may hold new replicas, with their racks, neighbours in different racks as far as that goes.
+    /// Returns the brokers that may receive new replicas, with their racks, ordered so that racks
+    /// alternate where possible.
     fn ring(&self) -> Vec<Placed> {
         let mut racks: BTreeMap<Option<&str>, Vec<BrokerId>> = BTreeMap::new();
         let may_hold =
@@ -51,7 +53,7 @@ impl Draft<'_> {
         rows.map(|(broker, rack)| (broker, rack.map(str::to_owned))).collect()
     }
 
-    /// Whether an operator keeps new replicas away from a broker (KIP-1066).
+    /// Whether an operator has cordoned the broker, excluding it from new assignments (KIP-1066).
     fn is_cordoned(&self, broker: BrokerId) -> bool {
         let own = self.image.configs(&Resource::Broker(broker));
         own.and_then(|own| own.get("cordoned.log.dirs")).is_some_and(|dirs| !dirs.is_empty())
@@ -62,7 +64,7 @@ impl Draft<'_> {
         let those = if serving == registered {
             format!("{serving} broker(s) are registered")
         } else {
-            format!("{serving} of {registered} registered broker(s) serve and take replicas")
+            format!("{serving} of {registered} registered broker(s) are active and accept replicas")
         };
         Refusal::new(
             ErrorCode::InvalidReplicationFactor,
@@ -74,7 +76,7 @@ impl Draft<'_> {
         )
     }
 
-    /// The brokers that a client names for one partition, if they can hold it.
+    /// Validates a manual replica assignment for one partition.
     pub(super) fn check_assignment(
         &self,
         brokers: &[i32],
@@ -118,8 +120,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Places new partitions of a topic from index `first` on: every replica that serves is in sync, the first of them
-    /// leads.
+    /// Adds the records for new partitions, starting at index `first`. All active replicas are in
+    /// sync, and the first of them is the leader.
     pub(super) fn place(&mut self, topic: TopicId, first: usize, assignments: Vec<Vec<BrokerId>>) {
         for (place, replicas) in assignments.into_iter().enumerate() {
             let index = i32::try_from(first + place).ok().and_then(PartitionIndex::new);
@@ -144,7 +146,7 @@ impl Draft<'_> {
         }
     }
 
-    /// How many partitions each broker leads; counted once for all topics of a request.
+    /// Returns the number of partitions that each broker leads, computed once per request.
     fn leaderships(&mut self) -> &mut BTreeMap<BrokerId, usize> {
         let image = &self.image;
         self.leaderships.get_or_insert_with(|| {
@@ -158,7 +160,7 @@ impl Draft<'_> {
         })
     }
 
-    /// Whether so many partitions may be added by this request and to this cluster.
+    /// Checks that adding `count` partitions stays within the per-request and cluster limits.
     pub(super) fn check_room(&self, count: usize, in_request: usize) -> Result<(), Refusal> {
         if count.saturating_add(in_request) > super::PARTITIONS_PER_REQUEST {
             return Err(Refusal::new(
@@ -184,7 +186,8 @@ impl Draft<'_> {
 /// A broker and its rack.
 type Placed = (BrokerId, Option<String>);
 
-/// The replicas of one partition: the leader, then always the next on the ring whose rack has the fewest so far.
+/// Chooses one partition's replicas: the leader, then repeatedly the next broker on the ring whose
+/// rack has the fewest replicas so far.
 fn choose(ring: &[Placed], leader: usize, shift: usize, factor: usize) -> Vec<BrokerId> {
     let mut chosen: Vec<&Placed> = vec![&ring[leader]];
     let others = ring.len() - 1;

@@ -1,4 +1,4 @@
-//! Quotas of users, clients and addresses change (AlterClientQuotas, KIP-546).
+//! Handles AlterClientQuotas (KIP-546).
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use protocol::ErrorCode;
 
 use super::{Draft, Mode, Refusal};
 
-/// How many of them a cluster may have.
+/// The maximum number of quota entities in a cluster.
 pub const QUOTAS_MAX: usize = 100_000;
-/// The longest name of a user or a client with a quota, in bytes.
+/// The maximum length of a quota entity's name, in bytes.
 const NAME_BYTES_MAX: usize = 4_096;
 
 impl Draft<'_> {
@@ -23,7 +23,7 @@ impl Draft<'_> {
         entries.iter().map(|entry| self.alter_quota(entry, mode)).collect()
     }
 
-    /// Changes all that an entry names, or nothing.
+    /// Applies all changes of one entry, or none.
     fn alter_quota(&mut self, entry: &AlterQuotas, mode: Mode) -> Result<(), Refusal> {
         let entity = entity(&entry.entity)?;
         let mut changes = Vec::with_capacity(entry.changes.len());
@@ -49,7 +49,7 @@ fn refuse<T>(message: String) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, message))
 }
 
-/// Whom the names of a request mean, in Kafka's words if they mean nobody.
+/// Parses and validates a request's quota entity, using Kafka's error messages.
 fn entity(names: &[(String, Option<String>)]) -> Result<Entity, Refusal> {
     let mut entity = Entity::default();
     let mut seen = BTreeSet::new();
@@ -88,7 +88,7 @@ fn entity(names: &[(String, Option<String>)]) -> Result<Entity, Refusal> {
     }
 }
 
-/// The quota of this name, if it can have the value.
+/// Parses a quota key and validates `value` for it.
 fn key(entity: &Entity, name: &str, value: Option<Amount>) -> Result<QuotaKey, Refusal> {
     let key = QuotaKey::named(name).filter(|key| key.is_for_addresses() == entity.ip.is_some());
     let Some(key) = key else { return refuse(format!("Invalid configuration key {name}")) };

@@ -1,7 +1,8 @@
-//! Partitions move to other brokers (AlterPartitionReassignments, KIP-455).
+//! Handles AlterPartitionReassignments (KIP-455).
 //!
-//! The new replicas are added behind the old ones and copy the log. Once all of them are in sync the others go, the
-//! preferred leader becomes the first of the target, and the reassignment is over (see `seats.rs`).
+//! The new replicas are appended to the replica list and start replicating. Once they are all in
+//! sync, the old replicas are removed and the first target replica becomes the preferred leader
+//! (see `seats.rs`).
 
 use metadata::control::Reassignment;
 use metadata::image::Partition;
@@ -23,7 +24,7 @@ impl Draft<'_> {
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         };
         let seat = self.seat(id, topic);
-        // Those that held it before any reassignment began.
+        // The replicas from before any ongoing reassignment.
         let settled = partition.replicas.iter().filter(|it| !partition.adding.contains(it));
         let settled: Vec<BrokerId> = settled.copied().collect();
         let Some(target) = request.target else {
@@ -59,14 +60,14 @@ impl Draft<'_> {
     }
 }
 
-/// Whoever has every committed record must not go with a reassignment that is given up.
+/// Rejects cancelling or replacing a reassignment if that would remove all in-sync replicas.
 fn check_remaining(partition: &Partition, replicas: &[BrokerId]) -> Result<(), Refusal> {
     if partition.in_sync.is_empty() || partition.in_sync.iter().any(|it| replicas.contains(it)) {
         Ok(())
     } else {
         Err(Refusal::new(
             ErrorCode::InvalidReplicaAssignment,
-            "Only replicas that the reassignment under way has brought are in sync: let it finish first.",
+            "Only replicas added by the ongoing reassignment are in sync; let it finish first.",
         ))
     }
 }

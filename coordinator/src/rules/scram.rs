@@ -1,4 +1,4 @@
-//! Credentials of users change (AlterUserScramCredentials, KIP-554).
+//! Handles AlterUserScramCredentials (KIP-554).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use protocol::ErrorCode;
 
 use super::{Draft, Refusal};
 
-/// The fewest iterations that a credential may have, and the most.
+/// The allowed range of a credential's iteration count.
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
 
 fn refuse<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
@@ -17,7 +17,8 @@ fn refuse<T>(code: ErrorCode, message: &str) -> Result<T, Refusal> {
 }
 
 impl Draft<'_> {
-    /// One result for each user that is named, by name. If one change of a user is refused, none is made.
+    /// Returns one result per user, sorted by name. If any change for a user is rejected, none of
+    /// that user's changes is applied.
     pub(super) fn alter_scram(&mut self, alter: &AlterScram) -> Vec<(String, Result<(), Refusal>)> {
         let mut results: BTreeMap<String, Result<(), Refusal>> = BTreeMap::new();
         let mut named = BTreeSet::new();

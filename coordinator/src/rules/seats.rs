@@ -1,9 +1,11 @@
-//! One partition's seats: what follows for leader, in-sync set and eligible replicas when a broker or a list changes.
+//! Recomputes a partition's leader, ISR and eligible replicas after a change to a broker or to the
+//! partition.
 //!
-//! Every rule that touches a partition changes its lists as it likes and has them settled here, so the sets always
-//! agree: whoever does not serve leaves the in-sync set, unless it is the last member; a reassignment whose replicas are
-//! all in sync is completed; the first replica that may lead does; eligible replicas are kept only while nothing can
-//! be committed (KIP-966); and where `unclean.leader.election.enable` says so, any replica that lives leads before none does.
+//! Every command that modifies a partition passes through here, which keeps the sets consistent: an
+//! inactive broker leaves the ISR unless it is the last member; a reassignment completes once its
+//! replicas are in sync; the first qualified replica becomes the leader; eligible replicas are kept
+//! only while nothing can be committed (KIP-966); and with `unclean.leader.election.enable`, any
+//! live replica is elected if no other can be.
 
 use metadata::config::topic_key;
 use metadata::image::{Topic, in_sync_min};
@@ -12,12 +14,12 @@ use protocol::{BrokerId, TopicPartition};
 
 use super::Draft;
 
-/// The config that says how many members an in-sync set must have for anything to be committed.
+/// The config for the minimum ISR size needed to commit records.
 pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
-/// The config that prefers a leader that has lost records to none.
+/// The config that allows electing an out-of-sync leader, at the risk of data loss.
 pub(super) const UNCLEAN: &str = "unclean.leader.election.enable";
 
-/// A partition to look at, and what its topic's configs say of it.
+/// A partition and the topic configs that govern its leader and ISR.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seat {
     pub(super) id: TopicPartition,
@@ -28,12 +30,12 @@ pub(super) struct Seat {
 }
 
 impl Draft<'_> {
-    /// What a broker may do; one that is not registered may do nothing.
+    /// Returns a broker's state. An unregistered broker counts as fenced.
     pub(super) fn state(&self, broker: BrokerId) -> BrokerState {
         self.image.broker(broker).map_or(BrokerState::Fenced, |broker| broker.state)
     }
 
-    /// Whether a broker leads and follows.
+    /// Whether a broker is active: neither fenced nor shutting down.
     pub(super) fn serves(&self, broker: BrokerId) -> bool {
         self.state(broker) == BrokerState::Serving
     }
@@ -46,7 +48,7 @@ impl Draft<'_> {
         value.trim().parse().unwrap_or(1)
     }
 
-    /// A partition of a topic with what the topic's configs say.
+    /// Returns the policy of partition `id`, from its topic's configs.
     pub(super) fn seat(&self, id: TopicPartition, topic: &Topic) -> Seat {
         let key = topic_key(UNCLEAN).expect("the table of topic configs has it");
         let layers = self.rules.layers(&self.image);
@@ -55,7 +57,7 @@ impl Draft<'_> {
         Seat { id, in_sync_min: self.configured_min(topic), unclean }
     }
 
-    /// The partitions that `wanted` picks.
+    /// Returns the policies of all partitions that match `predicate`.
     pub(super) fn seats(&self, wanted: impl Fn(&super::Partition) -> bool) -> Vec<Seat> {
         let mut seats = Vec::new();
         for topic in self.image.topics() {
@@ -71,7 +73,8 @@ impl Draft<'_> {
         seats
     }
 
-    /// Changes a partition's lists, settles what follows, and decides the record if anything is different then.
+    /// Applies `change` to a partition, recomputes its leader and ISR, and adds a record if
+    /// anything changed.
     pub(super) fn reseat(&mut self, seat: Seat, change: impl FnOnce(&mut PartitionRecord)) {
         let id = seat.id;
         let Some(partition) = self.image.partition(id.topic, id.index) else { return };
@@ -82,7 +85,8 @@ impl Draft<'_> {
         if after == before {
             return;
         }
-        // A replica that goes ends the epoch too: what it said of its disk must not count if it comes back.
+        // Removing a replica also bumps the leader epoch, so that its old progress reports are
+        // ignored if it returns.
         let goes = before.replicas.iter().any(|broker| !after.replicas.contains(broker));
         if after.leader != before.leader || goes {
             after.leader_epoch =
@@ -94,8 +98,9 @@ impl Draft<'_> {
     }
 }
 
-/// Makes a partition's lists agree. Who was taken out of `in_sync` and misses nothing committed is to stand in
-/// `eligible`; whether it stays there is decided here.
+/// Makes a partition's leader and replica sets consistent. The caller must put replicas that left
+/// `in_sync` with all committed records into `eligible`; this function decides whether they stay
+/// there.
 fn settle(record: &mut PartitionRecord, state: impl Fn(BrokerId) -> BrokerState, seat: Seat) {
     let configured_min = seat.in_sync_min;
     let serves = |broker: &BrokerId| state(*broker) == BrokerState::Serving;
@@ -121,7 +126,8 @@ fn settle(record: &mut PartitionRecord, state: impl Fn(BrokerId) -> BrokerState,
     }
 }
 
-/// The replicas that are to go do so once all that came are in sync, and the set stays large enough without them.
+/// Completes the reassignment once all added replicas are in sync and the ISR meets its minimum
+/// without the removed ones.
 fn complete_reassignment(record: &mut PartitionRecord, configured_min: u32) {
     if record.target.is_empty() {
         return;
@@ -137,7 +143,7 @@ fn complete_reassignment(record: &mut PartitionRecord, configured_min: u32) {
     }
 }
 
-/// Leaves the leader where it is if it may lead; otherwise the first replica that may.
+/// Keeps the current leader if it qualifies; otherwise elects the first replica that does.
 fn elect(record: &mut PartitionRecord, state: &impl Fn(BrokerId) -> BrokerState) {
     let in_sync = |wanted: BrokerState| {
         let held = record.leader.filter(|leader| record.replicas.contains(leader));
@@ -145,7 +151,7 @@ fn elect(record: &mut PartitionRecord, state: &impl Fn(BrokerId) -> BrokerState)
         let mut may = candidates.filter(|it| record.in_sync.contains(it) && state(**it) == wanted);
         may.next().copied()
     };
-    // Who is leaving goes on while nobody else can.
+    // A broker in controlled shutdown keeps leading while no other replica can.
     record.leader = in_sync(BrokerState::Serving).or_else(|| in_sync(BrokerState::Leaving));
     if record.leader.is_some() {
         return;
@@ -160,8 +166,8 @@ fn elect(record: &mut PartitionRecord, state: &impl Fn(BrokerId) -> BrokerState)
     }
 }
 
-/// Has the first replica that serves lead, whatever it lacks: from here on its log is what was committed, and the others
-/// follow it.
+/// Elects the first active replica, even if it lacks committed records. Its log becomes
+/// authoritative.
 fn elect_unclean(record: &mut PartitionRecord, serves: impl Fn(&BrokerId) -> bool) {
     if let Some(winner) = record.replicas.iter().copied().find(|it| serves(it)) {
         record.leader = Some(winner);

@@ -1,4 +1,5 @@
-//! Numbers that look random and follow from a seed: the same request in the same place is decided the same way.
+//! A seeded pseudo-random generator, so that a command is decided the same way given the same seed
+//! and image.
 
 use protocol::{Offset, TopicId};
 
@@ -17,7 +18,7 @@ impl Seed {
         mixed ^ (mixed >> 31)
     }
 
-    /// An id in the form of a random UUID (RFC 9562, version 4), which is never all zeros.
+    /// Returns a version 4 UUID (RFC 9562), which is never all zeros.
     pub(super) fn topic_id(&mut self) -> TopicId {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.next().to_be_bytes());

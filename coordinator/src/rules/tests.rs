@@ -1,4 +1,4 @@
-//! Every request is decided as Kafka 4.3.1 decides it, and the records say exactly that.
+//! Tests that the controller handles commands as Kafka 4.3.1 does and emits matching records.
 
 mod cluster;
 mod configs;
@@ -31,7 +31,7 @@ fn registration(id: i32) -> BrokerRecord {
     }
 }
 
-/// A controller and the image it decides on.
+/// A controller and its current image.
 struct Cluster {
     rules: Controller,
     image: Image,
@@ -48,7 +48,7 @@ impl Cluster {
         cluster
     }
 
-    /// Decides, commits and answers.
+    /// Processes a command, applies its records and returns the reply.
     fn run(&mut self, command: Command) -> Reply {
         self.seed += 1;
         let decision = self.rules.step(command, &self.image, self.seed);
@@ -167,7 +167,8 @@ fn what_is_known_already_needs_no_record() {
     cluster.run(Command::SetFeature("metadata.version".into(), 30));
     cluster.run(Command::SetFeature("other".into(), 0));
     assert_eq!(cluster.image.version(), before);
-    // Each registration counts, but who is alone serves at once and goes on leading.
+    // Every registration adds a record, but a sole broker is unfenced at once and keeps its
+    // leaderships.
     cluster.create(named("t", 2, 1)).unwrap();
     let before = cluster.image.version();
     let epoch = cluster.register(registration(1), Lost::Nothing).unwrap();

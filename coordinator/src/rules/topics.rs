@@ -1,4 +1,4 @@
-//! Topics come and go.
+//! Handles CreateTopics and DeleteTopics.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What brokers ask: heartbeats, requests, and the metadata.
+//! Handles requests from brokers: heartbeats, controller commands and metadata fetches.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use security::nodes::Node;
 use super::{Answer, Connection, Cut, Fault, head, impostor, plain, wrong};
 use crate::controller::Beat;
 
-/// The longest that a follower is kept waiting for news.
+/// Maximum long-poll time of a metadata fetch.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Connection {
@@ -42,7 +42,7 @@ impl Connection {
     pub(super) async fn decide(&self, frame: &Frame<'_>) -> Result<Answer, Fault> {
         let request = Decide::read(frame)?;
         let command = Command::decode(frame.payload()).map_err(|error| {
-            Fault::Refused(ErrorCode::InvalidRequest, format!("the command: {error}"))
+            Fault::Refused(ErrorCode::InvalidRequest, format!("invalid command: {error}"))
         })?;
         if let Some(broker) = command.speaker() {
             self.nodes.check(Node::Broker(broker.get())).map_err(impostor)?;
@@ -53,7 +53,7 @@ impl Connection {
         let (reply, version) = match decided {
             Ok(decided) => decided.map_err(|why| self.server.refusal(why))?,
             Err(_elapsed) => {
-                let message = "no majority of the coordinators has answered in time".to_owned();
+                let message = "no majority of the coordinators responded in time".to_owned();
                 return Err(Fault::Refused(ErrorCode::RequestTimedOut, message));
             }
         };
@@ -85,7 +85,7 @@ impl Connection {
         };
         let wait = Duration::from_millis(ask.wait_ms.into()).min(WAIT_MAX);
         if ask.part.is_none() {
-            // Without news the answer is that there are none.
+            // On timeout, respond with no records.
             or(self.server.world.sleep(wait), or(news, self.server.gate.closing())).await;
         }
         node.term_led().ok_or_else(|| self.server.elsewhere())?;
@@ -94,7 +94,8 @@ impl Connection {
             None => {
                 let state = node.state.borrow();
                 if state.image.version() < version {
-                    // A new controller has not applied everything yet, or the broker is of another history.
+                    // Either a new controller has not applied everything yet, or the broker's
+                    // metadata has diverged.
                     let message = format!("the metadata ends at {}", state.image.version());
                     return Err(Fault::Refused(ErrorCode::OffsetOutOfRange, message));
                 }
@@ -110,7 +111,8 @@ impl Connection {
         self.follow_snapshot(frame.correlation(), &ask, bytes_max)
     }
 
-    /// A part of a snapshot: the next of the one that is being read, if that is still there.
+    /// Responds with the next part of the snapshot being read, or starts a new snapshot if that one
+    /// is no longer cached.
     fn follow_snapshot(
         &self,
         correlation: u64,

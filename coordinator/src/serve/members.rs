@@ -1,4 +1,5 @@
-//! What other coordinators ask, and operators of the quorum.
+//! Handles requests from other coordinators, and operator requests that describe or change the
+//! quorum.
 
 use std::collections::BTreeMap;
 
@@ -47,16 +48,18 @@ impl Connection {
             let node = &controller.node;
             let member = Member { id: greeting.id, address: greeting.address.to_owned() };
             let known = node.state.borrow().members.known.get(&greeting.disk).cloned();
-            // A disk keeps its number. Else one certificate could take the votes of others, too.
+            // A disk ID stays bound to its coordinator ID. Otherwise one certificate could cast the
+            // votes of other coordinators.
             if let Some(owner) = known.as_ref().filter(|known| known.id != member.id) {
                 let (id, owner) = (member.id, owner.id);
                 return Err(impostor(format!(
-                    "coordinator {id} names the disk of coordinator {owner}"
+                    "coordinator {id} claims the disk of coordinator {owner}"
                 )));
             }
             node.hear(greeting.disk);
             if known.as_ref() != Some(&member) {
-                // One that has moved is answered where it is now, before the quorum has agreed on it.
+                // Connect to a moved coordinator's new address before the address change is
+                // committed.
                 if known.is_some() {
                     node.links.keep(&member.address);
                 }

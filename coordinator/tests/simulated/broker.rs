@@ -1,4 +1,5 @@
-//! Whoever asks coordinators: finds the controller, sends commands, heartbeats, and follows the metadata.
+//! A test client for coordinators: finds the controller, sends commands and heartbeats, and fetches
+//! metadata.
 
 use std::time::Duration;
 
@@ -18,25 +19,25 @@ use runtime::World;
 
 use crate::quorum::address;
 
-/// Longer than any election.
+/// Request timeout; longer than any election.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A client that knows the coordinators' addresses.
+/// A client that is configured with the coordinators' addresses.
 pub(crate) struct Asker {
     pub(crate) world: World,
     coordinators: Vec<String>,
-    /// Where the controller was last.
+    /// The connection to the last known controller.
     peer: Option<Peer>,
     next: usize,
 }
 
-/// A member of the quorum, as the controller tells it.
+/// A quorum node as described by the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) id: u32,
     pub(crate) votes: bool,
     pub(crate) leads: bool,
-    /// Whether its disk has everything that is committed.
+    /// Whether the node has all committed entries.
     pub(crate) whole: bool,
 }
 
@@ -46,7 +47,7 @@ impl Asker {
         Self { world: world.clone(), coordinators, peer: None, next: 0 }
     }
 
-    /// Asks this coordinator and no other.
+    /// Creates a client that contacts only this coordinator.
     pub(crate) fn only(world: &World, coordinator: u32) -> Self {
         let coordinators = vec![address(coordinator)];
         Self { world: world.clone(), coordinators, peer: None, next: 0 }
@@ -66,7 +67,8 @@ impl Asker {
         self.peer = Peer::connect(&self.world, &address, config).await.ok();
     }
 
-    /// One attempt at whoever was the controller last; the answer, or `None` if nobody can say what came of it.
+    /// Sends one request to the last known controller. The error is `None` if the outcome is
+    /// unknown.
     pub(crate) async fn try_ask(
         &mut self,
         payload: Vec<u8>,
@@ -100,7 +102,7 @@ impl Asker {
         Some((Reply::decode(frame.payload()).unwrap(), Offset::new(version).unwrap()))
     }
 
-    /// The term and the number of the controller, if whoever is asked is it.
+    /// The current term and the controller's ID, if the contacted coordinator is the controller.
     pub(crate) async fn reign(&mut self) -> Option<(u64, u32)> {
         let ask = Quorum::default();
         let answer = self.try_ask(Vec::new(), |id, to| ask.encode(id, to)).await.ok()?;
@@ -110,7 +112,7 @@ impl Asker {
         Some((view.term(), leader.id))
     }
 
-    /// Asks until somebody answers. The command may be carried out more than once.
+    /// Retries the command until it gets a reply. The command may be executed more than once.
     pub(crate) async fn decide(&mut self, command: Command) -> (Reply, Offset) {
         loop {
             if let Some(answer) = self.try_decide(&command).await {
@@ -120,7 +122,7 @@ impl Asker {
         }
     }
 
-    /// The members of the quorum; adds or removes one.
+    /// Describes the quorum, optionally requesting to add or remove a coordinator.
     pub(crate) async fn quorum(&mut self, ask: Quorum<'_>) -> Vec<Told> {
         loop {
             if let Ok(answer) = self.try_ask(Vec::new(), |id, to| ask.encode(id, to)).await {
@@ -143,7 +145,7 @@ impl Asker {
         self.follow_records(image, wait_ms, |_, _| {}).await;
     }
 
-    /// Follows until there is nothing more.
+    /// Fetches metadata until there are no new records.
     pub(crate) async fn follow_all(
         &mut self,
         image: &mut Image,
@@ -158,7 +160,8 @@ impl Asker {
         }
     }
 
-    /// The same, and shows every record that came as one, with its version.
+    /// Fetches metadata once and calls `seen` with each record and its version, except for records
+    /// of a snapshot.
     pub(crate) async fn follow_records(
         &mut self,
         image: &mut Image,
@@ -218,7 +221,7 @@ impl Asker {
         self.try_register(id, directory).await.unwrap()
     }
 
-    /// The new registration's epoch, or why there is none.
+    /// Registers a broker and returns its epoch or the controller's error.
     pub(crate) async fn try_register(&mut self, id: i32, directory: u8) -> Result<i64, Refusal> {
         let broker = BrokerRecord {
             broker: BrokerId::new(id).unwrap(),

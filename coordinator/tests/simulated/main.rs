@@ -1,4 +1,4 @@
-//! Whole quorums in the simulated world: coordinators, brokers that ask them, and everything that goes wrong between.
+//! Simulation tests of whole quorums: coordinators, their clients, and injected faults.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 mod broker;

@@ -1,4 +1,4 @@
-//! Coordinators on simulated machines: started, killed, cut off, and given other disks.
+//! Runs coordinators on simulated machines and injects kills, partitions and disk replacements.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,14 +10,15 @@ use coordinator::{CoordinatorConfig, Quorum as Named, StartError};
 use runtime::sim::{NodeId, Sim};
 use runtime::{TaskClass, World};
 
-/// Machines of coordinators have their numbers; brokers and tests run on others.
+/// A simulated quorum. Each coordinator runs on the machine with its ID; brokers and tests use
+/// other machines.
 #[derive(Clone)]
 pub(crate) struct Quorum {
     pub(crate) sim: Sim,
     pub(crate) named: Named,
-    /// How coordinators ended that were not killed.
+    /// The results of coordinators that exited without being killed.
     ended: Rc<RefCell<BTreeMap<u32, Result<(), String>>>>,
-    /// Entries between two snapshots.
+    /// Number of entries between snapshots.
     pub(crate) snapshot_entries: u64,
 }
 
@@ -30,7 +31,7 @@ pub(crate) fn machine(id: u32) -> NodeId {
 }
 
 impl Quorum {
-    /// None of them runs yet.
+    /// Creates a quorum with no coordinator running yet.
     pub(crate) fn new(sim: &Sim, count: u32) -> Self {
         let members: Vec<String> = (1..=count).map(|id| format!("{id}@{}", address(id))).collect();
         let named = Named::parse(&members.join(",")).unwrap();
@@ -49,7 +50,7 @@ impl Quorum {
         config
     }
 
-    /// Starts a coordinator on whatever its disk holds.
+    /// Starts a coordinator with the current contents of its disk.
     pub(crate) fn start(&self, id: u32) {
         self.start_with(self.config(id));
     }
@@ -69,33 +70,33 @@ impl Quorum {
         (1..=count).for_each(|id| self.start(id));
     }
 
-    /// Kills the process; the page cache survives it.
+    /// Kills the process. The page cache survives.
     pub(crate) fn kill(&self, id: u32) {
         self.sim.end_process(machine(id));
     }
 
-    /// Cuts the power; what was not synced may be old, new or garbage.
+    /// Cuts the power. Unsynced data may end up old, new or garbage.
     pub(crate) fn crash(&self, id: u32, seed: u64) {
         self.sim.cut_power(machine(id), seed);
     }
 
-    /// Takes the disk away and puts in an empty one.
+    /// Replaces the disk with an empty one.
     pub(crate) fn replace_disk(&self, id: u32, seed: u64) {
         self.sim.replace_disk(machine(id), seed);
     }
 
-    /// Cuts a coordinator off from the others, or heals it, both ways.
+    /// Isolates a coordinator in both directions, or reconnects it.
     pub(crate) fn cut(&self, id: u32, cut: bool) {
         self.sim.isolate(machine(id), cut);
     }
 
-    /// How a coordinator ended, if it did by itself.
+    /// The coordinator's result, if it has exited by itself.
     pub(crate) fn ended(&self, id: u32) -> Option<Result<(), String>> {
         self.ended.borrow().get(&id).cloned()
     }
 }
 
-/// Writes what the coordinators say, if CORELOG_LOG names a level.
+/// Prints the coordinators' logs if `CORELOG_LOG` sets a filter.
 fn show_logs() {
     if let Ok(filter) = std::env::var("CORELOG_LOG") {
         let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer();
@@ -103,10 +104,10 @@ fn show_logs() {
     }
 }
 
-/// Virtual time that no story needs.
+/// Virtual time limit for a scenario.
 const STORY_MAX: Duration = Duration::from_secs(200);
 
-/// Runs a story on a machine of its own.
+/// Runs a scenario on its own simulated machine.
 pub(crate) fn tell<R: Future>(seed: u64, story: impl FnOnce(Sim, World) -> R) -> R::Output {
     show_logs();
     let sim = Sim::new(seed);
@@ -115,5 +116,5 @@ pub(crate) fn tell<R: Future>(seed: u64, story: impl FnOnce(Sim, World) -> R) ->
         async move { world.timeout(STORY_MAX, story).await }
     });
     let told = told.unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}"));
-    told.unwrap_or_else(|_elapsed| panic!("seed {seed}: the story does not end"))
+    told.unwrap_or_else(|_elapsed| panic!("seed {seed}: the scenario timed out"))
 }

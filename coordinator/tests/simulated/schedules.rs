@@ -1,7 +1,9 @@
-//! Random schedules: coordinators crash, are cut off and lose disks while clients decide and followers read.
+//! Random fault schedules: coordinators crash, get isolated and lose disks while clients send
+//! commands and fetch metadata.
 //!
-//! What must hold: a record that was seen at a version is there for ever, a decision that was answered is the record at
-//! its version, a term has one leader, and once everything is healed the quorum goes on.
+//! Invariants: a record observed at a version never changes, an acknowledged command is the record
+//! at its version, each term has one leader, and the quorum makes progress once all faults are
+//! healed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,21 +22,21 @@ use crate::broker::Asker;
 use crate::quorum::{Quorum, machine, tell};
 use crate::stories::feature;
 
-/// Blows to the quorum in one schedule.
+/// Number of faults per schedule.
 const BLOWS: usize = 25;
-/// By then every member has heard of a change of members.
+/// Time for a membership change to reach every node.
 const CHANGE_IS_KNOWN: Duration = Duration::from_millis(500);
-/// After this time a healed quorum must have decided.
+/// Time within which a healed quorum must commit a command.
 const PROGRESS: Duration = Duration::from_secs(20);
 
-/// What everybody has seen so far.
+/// The observations of all clients so far.
 #[derive(Default)]
 struct Seen {
     records: BTreeMap<Offset, Record>,
-    /// Decisions that were answered: a feature, its level, and the version that has it.
+    /// Acknowledged commands: the feature, its level, and the resulting metadata version.
     answered: Vec<(String, i16, Offset)>,
     leaders: BTreeMap<u64, u32>,
-    /// What happened how often, over all schedules.
+    /// How often each fault was injected.
     marks: BTreeMap<&'static str, u32>,
 }
 
@@ -73,7 +75,7 @@ impl Dice {
     }
 }
 
-/// Raises the level of a feature, again and again.
+/// Repeatedly raises the level of a feature.
 async fn decide(
     world: World,
     count: u32,
@@ -102,7 +104,7 @@ async fn follow(world: World, count: u32, seen: Rc<RefCell<Seen>>, over: Rc<Cell
     }
 }
 
-/// Asks one coordinator again and again whether it leads.
+/// Repeatedly checks whether one coordinator is the leader.
 async fn watch(world: World, id: u32, seen: Rc<RefCell<Seen>>, over: Rc<Cell<bool>>) {
     while !over.get() {
         let mut asker = Asker::only(&world, id);
@@ -113,7 +115,7 @@ async fn watch(world: World, id: u32, seen: Rc<RefCell<Seen>>, over: Rc<Cell<boo
     }
 }
 
-/// The quorum under attack.
+/// Injects random faults into a quorum.
 struct Attack {
     quorum: Quorum,
     count: u32,
@@ -131,7 +133,7 @@ impl Attack {
 
     async fn strike(&mut self) {
         for id in 1..=self.count {
-            assert_eq!(self.quorum.ended(id), None, "coordinator {id} has given up");
+            assert_eq!(self.quorum.ended(id), None, "coordinator {id} has exited");
         }
         let id = 1 + u32::try_from(self.dice.roll(self.count.into())).unwrap();
         let (blow, seed) = (self.dice.roll(14), self.dice.roll(1 << 40));
@@ -195,7 +197,8 @@ impl Attack {
         }
     }
 
-    /// One disk is lost, or damaged. What only it had would be gone for good, so the others must be whole.
+    /// Loses or damages one disk. First waits for all nodes to catch up, so that no data exists
+    /// only on that disk.
     async fn lose(&mut self, id: u32, seed: u64) {
         self.heal();
         std::mem::take(&mut self.down).into_iter().for_each(|id| self.quorum.start(id));
@@ -210,7 +213,8 @@ impl Attack {
             }
             self.world.sleep(Duration::from_millis(200)).await;
         }
-        // The leader may be the only one who knows that two voters have become three. Lost just then, it would be one of two.
+        // The leader may be the only node that has applied the change from two voters to three.
+        // Losing its disk now would lose one voter of two.
         self.world.sleep(CHANGE_IS_KNOWN).await;
         if seed.is_multiple_of(2) {
             self.mark("a lost disk", id);
@@ -250,7 +254,7 @@ async fn run(sim: Sim, world: World, seen: Rc<RefCell<Seen>>) {
         let there = sim.world(machine(22));
         there.spawn(TaskClass::Serve, watch(there.clone(), id, Rc::clone(&seen), Rc::clone(&over)));
     }
-    // A cluster begins only with all of them.
+    // A cluster is created only when all initial voters are up.
     Asker::new(&world, count).decide(feature("begin", 1)).await;
 
     let (down, attacked) = (Vec::new(), Rc::clone(&seen));
@@ -262,7 +266,7 @@ async fn run(sim: Sim, world: World, seen: Rc<RefCell<Seen>>) {
     attack.down.iter().for_each(|id| attack.quorum.start(*id));
     let mut asker = Asker::new(&world, count);
     let healed = world.timeout(PROGRESS, asker.decide(feature("end", 1))).await;
-    assert!(healed.is_ok(), "nothing is decided {PROGRESS:?} after everything was healed");
+    assert!(healed.is_ok(), "no command was committed {PROGRESS:?} after everything was healed");
     over.set(true);
     world.sleep(Duration::from_secs(4)).await;
     let mut image = Image::new();
@@ -271,16 +275,16 @@ async fn run(sim: Sim, world: World, seen: Rc<RefCell<Seen>>) {
     let seen = seen.borrow();
     for (name, level, version) in &seen.answered {
         let there = image.feature(name);
-        assert!(there >= Some(*level), "{name} {level} was answered, and {there:?} is there");
+        assert!(there >= Some(*level), "{name} {level} was acknowledged, but the level is {there:?}");
         let at = version.get().checked_sub(1).and_then(Offset::new).unwrap();
         if let Some(record) = seen.records.get(&at) {
             let decided = Record::FeatureLevel { name: name.clone(), level: *level };
-            assert_eq!(*record, decided, "{name} {level} was answered with {version}");
+            assert_eq!(*record, decided, "{name} {level} was acknowledged at version {version}");
         }
     }
 }
 
-/// The seeds to run: a number of them, or `from-to` for a part of a long run.
+/// The seeds to run. `CORELOG_SCHEDULES` is a count, or `from-to` for part of a long run.
 fn schedules() -> RangeInclusive<u64> {
     let number =
         |text: &str| text.parse().expect("CORELOG_SCHEDULES is a number, or two with - between");

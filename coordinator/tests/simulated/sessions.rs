@@ -1,4 +1,4 @@
-//! Brokers and their controller: they serve while they are heard of.
+//! Broker sessions: a broker stays unfenced as long as it sends heartbeats.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::broker::Asker;
 use crate::quorum::{Quorum, machine, tell};
 use crate::stories::feature;
 
-/// A broker that does nothing but live, on a machine of its own.
+/// A minimal broker that only registers and sends heartbeats.
 async fn live(world: World, id: i32, coordinators: u32) {
     let mut asker = Asker::new(&world, coordinators);
     let mut epoch = asker.register(id, u8::try_from(id).unwrap()).await;
@@ -25,7 +25,7 @@ async fn live(world: World, id: i32, coordinators: u32) {
     }
 }
 
-/// The brokers that serve, as soon as they are as many as wanted.
+/// Waits until exactly the `wanted` brokers are serving.
 async fn until_serving(asker: &mut Asker, wanted: &[i32]) {
     let mut image = metadata::Image::new();
     loop {
@@ -59,7 +59,7 @@ fn a_broker_serves_while_it_is_heard_of() {
         let (Reply::CreateTopics(results), _) = asker.decide(request).await else { panic!() };
         assert!(results[0].is_ok(), "{results:?}");
 
-        // Its process is gone, and so is its connection: nobody waits for the whole session.
+        // Killing the process closes its connection, so it is fenced before the session expires.
         let since = world.now();
         sim.kill(machine(12));
         until_serving(&mut asker, &[1, 3]).await;
@@ -71,7 +71,8 @@ fn a_broker_serves_while_it_is_heard_of() {
         let gone = BrokerId::new(2).unwrap();
         assert!(topic.partitions.iter().all(|it| it.leader.is_some_and(|it| it != gone)));
 
-        // It returns, and is cut off without a word: the session runs out.
+        // The broker returns and is then isolated without its connection closing, so the full
+        // session timeout applies.
         start(2);
         until_serving(&mut asker, &[1, 2, 3]).await;
         let since = world.now();
@@ -107,7 +108,7 @@ fn a_new_controller_fences_nobody_who_lives() {
             world.sleep(Duration::from_secs(5)).await;
         }
         asker.follow(&mut image, 0).await;
-        assert_eq!(image.version(), version.plus(4), "only what was asked for");
+        assert_eq!(image.version(), version.plus(4), "only the requested records were written");
     });
 }
 
@@ -122,7 +123,7 @@ fn a_broker_that_leaves_hands_over_and_an_old_one_is_refused() {
         until_serving(&mut asker, &[1]).await;
         let old = asker.register(5, 5).await;
         let beat = |epoch, version, leaving| Heartbeat { broker: 5, epoch, version, leaving };
-        // It has not heard of its own registration yet.
+        // The broker has not applied its own registration yet.
         let told = asker.beat(beat(old, old - 1, false)).await.unwrap();
         assert_eq!(told.state, BrokerState::Fenced);
         asker.world.sleep(Duration::from_millis(300)).await;
@@ -135,7 +136,7 @@ fn a_broker_that_leaves_hands_over_and_an_old_one_is_refused() {
         let told = asker.beat(beat(old, old, true)).await.unwrap();
         assert_eq!(told.state, BrokerState::Leaving);
 
-        // Another machine with the same number, while this one lives.
+        // Another machine registers with the same broker ID while this one is alive.
         let stranger = asker.try_register(5, 77).await.unwrap_err();
         assert_eq!(stranger.code, ErrorCode::DuplicateBrokerRegistration);
         let new = asker.register(5, 5).await;
@@ -181,7 +182,7 @@ fn the_last_coordinator_stops_although_it_can_decide_nothing_any_more() {
         let leads = crate::stories::leader(&asker.quorum(Default::default()).await);
         (1..=3).filter(|id| *id != leads).for_each(|id| quorum.kill(id));
         sim.kill(machine(11));
-        // The broker is to be fenced, and nobody is left to agree.
+        // The broker must be fenced, but there is no majority to commit that.
         world.sleep(Duration::from_millis(700)).await;
         sim.stop(machine(leads));
         world.sleep(Duration::from_secs(5)).await;

@@ -1,4 +1,4 @@
-//! What a quorum does, one story each.
+//! Scenario tests for quorum behavior.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ pub(crate) fn feature(name: &str, level: i16) -> Command {
     Command::SetFeature(name.to_owned(), level)
 }
 
-/// The number of the coordinator that leads.
+/// The ID of the leader.
 pub(crate) fn leader(members: &[Told]) -> u32 {
     members.iter().find(|it| it.leads).unwrap().id
 }
 
-/// Waits until exactly these vote, and nobody lacks anything.
+/// Waits until exactly these coordinators are voters and all of them have caught up.
 async fn until_voters(asker: &mut Asker, numbers: &[u32]) -> Vec<Told> {
     loop {
         let members = asker.quorum(Ask::default()).await;
@@ -33,7 +33,7 @@ async fn until_voters(asker: &mut Asker, numbers: &[u32]) -> Vec<Told> {
     }
 }
 
-/// What a new follower learns.
+/// The metadata that a new broker would fetch.
 async fn image(world: &World, coordinators: u32) -> Image {
     let (mut asker, mut image) = (Asker::new(world, coordinators), Image::new());
     asker.follow_all(&mut image, |_, _| {}).await;
@@ -127,7 +127,7 @@ fn a_controller_that_is_told_to_stop_hands_over_first() {
         sim.stop(machine(first));
         asker.decide(feature("test", 2)).await;
         let took = world.now().since(since);
-        assert!(took < Duration::from_millis(600), "nobody has to wait for an election: {took:?}");
+        assert!(took < Duration::from_millis(600), "no election timeout should be needed: {took:?}");
         world.sleep(Duration::from_secs(2)).await;
         assert_eq!(quorum.ended(first), Some(Ok(())));
     });
@@ -142,14 +142,14 @@ fn who_is_cut_off_decides_nothing_and_learns_it_all_later() {
         asker.decide(feature("test", 1)).await;
         let first = leader(&until_voters(&mut asker, &[1, 2, 3]).await);
         quorum.cut(first, true);
-        // More than a snapshot behind.
+        // Fall behind by more than one snapshot.
         for level in 2..=100 {
             asker.decide(feature("test", level)).await;
         }
         quorum.cut(first, false);
         let others: Vec<u32> = (1..=3).filter(|id| *id != first).collect();
         world.sleep(Duration::from_secs(2)).await;
-        // It votes now: without it there is no majority.
+        // After this kill, a majority requires the vote of the formerly isolated node.
         quorum.kill(others[0]);
         asker.decide(feature("last", 1)).await;
         assert_eq!(image(&world, 3).await.feature("test"), Some(100));
@@ -166,7 +166,7 @@ fn a_new_disk_is_filled_and_votes_again() {
             for level in 1..=30 {
                 asker.decide(feature(&format!("round-{round}"), level)).await;
             }
-            // Each of them once, the one with the smallest number included.
+            // Replace each coordinator's disk once, including the one with the lowest ID.
             quorum.replace_disk(round, u64::from(round));
             quorum.start(round);
             asker.decide(feature("after", i16::try_from(round).unwrap())).await;
@@ -191,7 +191,8 @@ fn a_power_cut_does_not_undo_a_change_of_members() {
             quorum.start(1);
             asker.decide(feature("test", 2)).await;
             until_voters(&mut asker, &[1, 2, 3]).await;
-            // The new disk counts now: with it the third is a majority, although nobody remembers more than its disk says.
+            // The new disk is a voter now. Together with coordinator 3 it must form a majority,
+            // using only the state on disk.
             (1..=3).for_each(|id| quorum.crash(id, seed + u64::from(id)));
             quorum.replace_disk(2, seed);
             quorum.start_all(3);
@@ -202,7 +203,7 @@ fn a_power_cut_does_not_undo_a_change_of_members() {
 
 #[test]
 fn what_is_damaged_on_one_disk_is_set_aside_and_comes_from_the_others() {
-    // A file, and where a bit of it flips in each 4 KiB block.
+    // Each case flips one bit in every 4 KiB block of the matching files.
     for (seed, file) in [(8, "ballot"), (9, "log/shards/"), (10, "snapshots/")] {
         tell(seed, |sim, world| async move {
             let quorum = Quorum::new(&sim, 3);
@@ -229,7 +230,8 @@ fn what_is_damaged_on_one_disk_is_set_aside_and_comes_from_the_others() {
             assert!(flipped > 0, "{file}: {:?}", disk.files());
             quorum.start(damaged);
             asker.decide(feature("between", 1)).await;
-            // While it has forgotten something it does not count: alone with it, nobody decides.
+            // The damaged node does not vote until it has recovered, so wait for that before
+            // killing the other follower.
             let other = (1..=3).find(|id| *id != leads && *id != damaged).unwrap();
             until_voters(&mut asker, &[1, 2, 3]).await;
             let aside = |path: &std::path::PathBuf| path.to_string_lossy().contains("/damaged-");
@@ -265,17 +267,17 @@ fn members_are_added_and_removed_one_at_a_time() {
         let mut asker = Asker::new(&world, 3);
         asker.decide(feature("test", 1)).await;
         until_voters(&mut asker, &[1, 2, 3]).await;
-        // The fourth names the others and itself.
+        // The fourth coordinator is configured with the other three and itself.
         let four = Quorum::new(&sim, 4);
         four.start(4);
         world.sleep(Duration::from_secs(2)).await;
         until_voters(&mut asker, &[1, 2, 3]).await;
         asker.quorum(Ask { add: Some("4@10.0.0.4:9500"), remove: None }).await;
         let members = until_voters(&mut asker, &[1, 2, 3, 4]).await;
-        // Also the one that leads.
+        // Even the leader can be removed.
         let first = leader(&members);
         let left: Vec<u32> = (1..=4).filter(|id| *id != first).collect();
-        // A controller remembers the request only as long as it is one: it is asked again until it is fulfilled.
+        // The request is lost when the controller changes, so repeat it until it takes effect.
         while asker.quorum(Ask { add: None, remove: Some(first) }).await.len() > 3 {
             world.sleep(Duration::from_millis(100)).await;
         }
@@ -307,7 +309,7 @@ fn a_coordinator_moves_to_another_address_with_its_disk() {
         asker.decide(feature("test", 2)).await;
         until_voters(&mut asker, &[1, 2, 3]).await;
         world.sleep(Duration::from_secs(2)).await;
-        // The others were not told, and cannot do without it.
+        // The others were not reconfigured, and need the moved coordinator for a majority.
         let other = leader(&asker.quorum(Ask::default()).await);
         quorum.kill(other);
         asker.decide(feature("test", 3)).await;

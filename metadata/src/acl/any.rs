@@ -1,15 +1,15 @@
-//! Whether somebody may do something with any resource of a kind at all, whatever its name.
+//! Checks whether a subject may perform an operation on at least one resource of a type.
 
 use std::collections::BTreeSet;
 
 use super::{ANY, Acls, Operation, Pattern, Permission, ResourceType, Subject, prefixes};
 
 impl Acls {
-    /// Whether rules leave `subject` a name with which it may do this. An idempotent producer is asked so: it gets its id
-    /// before it names a topic.
+    /// Whether `subject` may perform `operation` on at least one resource of this type. Used for
+    /// idempotent producers, which request an id before naming a topic.
     ///
-    /// As in Kafka only rules that name the operation count here, or all operations, and a name that several denied prefixes
-    /// cover together still counts as left.
+    /// As in Kafka, only ACLs for this exact operation or for All are considered, and an allowed
+    /// prefix still counts if it is covered only by several denied prefixes together.
     pub fn allow_any(
         &self,
         subject: Subject<'_>,

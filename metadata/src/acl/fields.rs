@@ -1,9 +1,9 @@
-//! Rules in bytes, as they lie in the metadata log and travel to the controller.
+//! The binary encoding of ACLs in the metadata log and in controller commands.
 
 use super::{Acl, AclFilter, Entry, Operation, Pattern, PatternFilter, Permission, ResourceType};
 use crate::fields::{DecodeError, Field, Fields};
 
-/// What Kafka has a number for is one byte, that number.
+/// Encodes each listed enum as its one-byte Kafka code.
 macro_rules! codes {
     ($($type:ident)*) => {$(
         impl Field for $type {

@@ -1,40 +1,40 @@
-//! Which rules are meant, where they are listed or removed.
+//! Filters that select ACLs to describe or delete.
 
 use super::{ANY, Acl, Acls, Operation, Pattern, Permission, ResourceType};
 
-/// Some rules: those that fit everything said here.
+/// Selects the ACLs that match all given fields. `None` matches any value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AclFilter {
-    /// What kind of thing they are about.
+    /// The resource type to match.
     pub resource: Option<ResourceType>,
-    /// How their names are meant.
+    /// How to match `name` and the ACL's pattern type.
     pub pattern: PatternFilter,
-    /// Their names.
+    /// The resource name to match.
     pub name: Option<String>,
-    /// Whom they are about, as it is written there: `User:*` finds rules about everybody.
+    /// The principal to match, compared literally: `User:*` selects only wildcard ACLs.
     pub principal: Option<String>,
-    /// Where those connect from, as it is written there.
+    /// The host to match, compared literally.
     pub host: Option<String>,
-    /// What they want to do, as it is written there.
+    /// The operation to match, without implications.
     pub operation: Option<Operation>,
-    /// Whether they may.
+    /// The permission type to match.
     pub permission: Option<Permission>,
 }
 
-/// How a name in a filter is meant.
+/// How a filter matches an ACL's resource pattern.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PatternFilter {
-    /// Rules with this name, however they mean it.
+    /// Matches ACLs with this name and any pattern type.
     #[default]
     Any,
-    /// Rules that count for a resource of this name.
+    /// Matches all ACLs that apply to a resource of this name, including wildcards and prefixes.
     Match,
-    /// Rules that have this name and mean it so.
+    /// Matches ACLs with this name and this pattern type.
     Only(Pattern),
 }
 
 impl PatternFilter {
-    /// What Kafka's number stands for.
+    /// Returns the filter for Kafka's numeric code, or `None` if the code is unknown.
     pub const fn new(code: i8) -> Option<Self> {
         match code {
             1 => Some(Self::Any),
@@ -46,7 +46,7 @@ impl PatternFilter {
         }
     }
 
-    /// Kafka's number.
+    /// Returns Kafka's numeric code.
     pub const fn code(self) -> i8 {
         match self {
             Self::Any => 1,
@@ -57,7 +57,7 @@ impl PatternFilter {
 }
 
 impl AclFilter {
-    /// Whether a rule is meant.
+    /// Whether the filter matches `acl`.
     pub fn fits(&self, acl: &Acl) -> bool {
         fn fits<T: PartialEq>(filter: Option<&T>, value: &T) -> bool {
             filter.is_none_or(|filter| filter == value)
@@ -87,7 +87,7 @@ impl AclFilter {
 }
 
 impl Acls {
-    /// Those that are meant, in the order of [`Acls::iter`].
+    /// Iterates over the ACLs that match `filter`, in the order of [`Acls::iter`].
     pub fn matching(&self, filter: &AclFilter) -> impl Iterator<Item = Acl> {
         self.iter().filter(|acl| filter.fits(acl))
     }

@@ -1,15 +1,16 @@
-//! Scenarios in text: the rules, then questions and what they must come to; and random rules beside a plain model.
+//! ACL tests: text scenarios with expected results, and random ACLs compared with a simple model.
 
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
 
-/// `allow User:alice read topic orders` with `prefix*` for prefixes, `'*'` for every name, and ` from HOST` at the end.
+/// Parses an ACL such as `allow User:alice read topic orders`. Use `prefix*` for a prefix, `'*'`
+/// for the wildcard, and an optional trailing ` from HOST`.
 fn rule(line: &str) -> Acl {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [permission, principal, operation, resource, name, rest @ ..] = &words[..] else {
-        panic!("{line:?} is no rule");
+        panic!("{line:?} is not a valid ACL");
     };
     let (pattern, name) = match name.strip_suffix('*') {
         _ if *name == "'*'" => (Pattern::Literal, ANY),
@@ -33,7 +34,7 @@ fn word<T: Copy + fmt::Display>(all: &[T], word: &str) -> T {
     *all.iter().find(|one| one.to_string() == word).unwrap_or_else(|| panic!("{word:?}?"))
 }
 
-/// A scenario: rules, an empty line, and questions such as `alice read topic orders: yes`.
+/// Runs a scenario: ACL lines, followed by checks such as `alice read topic orders: yes`.
 fn check(text: &str) {
     let mut acls = Acls::default();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -43,7 +44,7 @@ fn check(text: &str) {
         };
         let words: Vec<&str> = question.split_whitespace().collect();
         let [who, operation, resource, name, rest @ ..] = &words[..] else {
-            panic!("{line:?} is no question");
+            panic!("{line:?} is not a valid check");
         };
         let principal = format!("User:{who}");
         let subject =
@@ -82,7 +83,7 @@ fn rules_count_for_the_names_that_they_mean() {
          bob read group orders-eu: no rule
          carol read cluster kafka-cluster: no rule",
     );
-    // A prefix that is an asterisk means names that begin with one.
+    // The prefix `*` matches only names that start with an asterisk.
     check(
         "allow User:alice read topic **
          alice read topic orders: no rule

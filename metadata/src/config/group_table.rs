@@ -1,56 +1,56 @@
-//! Every config a group has, sorted by name (KIP-848).
+//! All group configs, sorted by name (KIP-848).
 
 keys! {
-    /// Every config a group has, sorted by name.
+    /// All group configs, sorted by name.
     GROUP_CONFIGS;
     "consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Dynamic, Always below ["group.consumer.assignment.interval.ms" * 1]
-        => ignored "a group's partitions are shared out at once";
+        => ignored "partitions are assigned immediately";
     "consumer.heartbeat.interval.ms": Int = "5000", AtLeast(1), Dynamic, Always below ["group.consumer.heartbeat.interval.ms" * 1]
         => "How often members of this KIP-848 group send heartbeats, in milliseconds.";
     "consumer.session.timeout.ms": Int = "45000", AtLeast(1), Dynamic, Always below ["group.consumer.session.timeout.ms" * 1]
-        => "A member of this KIP-848 group that is silent for longer is dead, in milliseconds.";
+        => "The session timeout of this KIP-848 group's members, in milliseconds.";
     "errors.deadletterqueue.copy.record.enable": Boolean = "false", Any, Dynamic, Always
-        => "Whether records that this share group gives up go to its dead-letter queue with key, value and headers.";
+        => "Whether this share group copies the key, value and headers of undeliverable records to its dead-letter queue.";
     "errors.deadletterqueue.topic.name": String = "", Any, Dynamic, Always
-        => "The topic to which records go that this share group gives up; empty is none.";
+        => "The dead-letter topic for this share group's undeliverable records; empty for none.";
     "share.assignment.interval.ms": Int = "1000", AtLeast(0), Dynamic, Always below ["group.share.assignment.interval.ms" * 1]
-        => ignored "a group's partitions are shared out at once";
+        => ignored "partitions are assigned immediately";
     "share.auto.offset.reset": String = "latest", OffsetReset, Dynamic, Always
-        => "Where a share group begins in a partition that it has never read: latest, earliest or by_duration:PnDTnHnMn.nS. Latest is the end at the moment when a member first asks for records.";
+        => "Where a share group starts in a partition it has never read: latest, earliest or by_duration:PnDTnHnMn.nS. Latest is the log end at the time of the first fetch.";
     "share.deliver.at.header": String = "", Any, Dynamic, WhenSet
-        => "A header that says when a record may be handed out, in milliseconds since 1970; empty is none. Only Corelog has this.";
+        => "The name of a record header that holds the earliest delivery time, in milliseconds since the Unix epoch; empty for none. Corelog extension.";
     "share.delivery.count.limit": Int = "5", AtLeast(2), Dynamic, Always below ["group.share.delivery.count.limit" * 1]
-        => "How often a record is handed out to members of this share group at most.";
+        => "The maximum number of delivery attempts for a record in this share group.";
     "share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Dynamic, Always below ["group.share.heartbeat.interval.ms" * 1]
         => "How often members of this share group send heartbeats, in milliseconds.";
     "share.isolation.level": String = "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), Dynamic, Always
-        => "Whether members of this share group get records of transactions that are open or failed.";
+        => "Whether this share group's members receive records of open or aborted transactions.";
     "share.ordering": String = "none", OneOf(&["none", "key"]), Dynamic, WhenSet
-        => "With key, members get one record of a key at a time, in order. Only Corelog has this.";
+        => "With key, records that share a key are delivered one at a time, in order. Corelog extension.";
     "share.partition.max.record.locks": Int = "2000", AtLeast(100), Dynamic, Always below ["group.share.partition.max.record.locks" * 1]
-        => "How many records of a partition may be handed out and not finished, from the oldest of them on.";
+        => "The maximum number of in-flight records per share-partition, counted from the oldest.";
     "share.record.lock.duration.ms": Int = "30000", AtLeast(1000), Dynamic, Always below ["group.share.record.lock.duration.ms" * 1]
-        => "For how long a record is its member's own, in milliseconds.";
+        => "The duration of a record's acquisition lock, in milliseconds.";
     "share.redelivery.delay.max.ms": Int = "60000", AtLeast(0), Dynamic, WhenSet
-        => "The longest time for which a record rests before it is handed out again, in milliseconds. Only Corelog has this.";
+        => "The maximum backoff before a record is redelivered, in milliseconds. Corelog extension.";
     "share.redelivery.delay.ms": Int = "0", AtLeast(0), Dynamic, WhenSet
-        => "For how long a record rests before it is handed out for the second time, in milliseconds; each time it is twice as long. Only Corelog has this.";
+        => "The backoff before a record's first redelivery, in milliseconds; it doubles with each further attempt. Corelog extension.";
     "share.renew.acknowledge.enable": Boolean = "true", Any, Dynamic, Always
         => "Whether members may renew the locks of their records.";
     "share.session.timeout.ms": Int = "45000", AtLeast(1), Dynamic, Always below ["group.share.session.timeout.ms" * 1]
-        => "A member of this share group that is silent for longer is dead, in milliseconds.";
+        => "The session timeout of this share group's members, in milliseconds.";
     "streams.assignment.interval.ms": Int = "1000", AtLeast(0), Dynamic, Always below ["group.streams.assignment.interval.ms" * 1]
-        => ignored "a group's tasks are shared out at once";
+        => ignored "tasks are assigned immediately";
     "streams.assignor.name": String = "sticky", Any, Dynamic, Always below ["group.streams.assignors" * 1]
         => ignored "there is only one assignor";
     "streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Dynamic, Always below ["group.streams.heartbeat.interval.ms" * 1]
         => "How often members of this group of Kafka Streams send heartbeats, in milliseconds.";
     "streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Dynamic, Always below ["group.streams.initial.rebalance.delay.ms" * 1]
-        => "How long this group of Kafka Streams waits for more members when the first has come, in milliseconds.";
+        => "How long this Kafka Streams group waits for more members after the first one joins, in milliseconds.";
     "streams.num.standby.replicas": Int = "0", AtLeast(0), Dynamic, Always below ["group.streams.num.standby.replicas" * 1]
-        => "How many copies of each state this group of Kafka Streams keeps beside the one that is worked with.";
+        => "The number of standby replicas per task in this Kafka Streams group.";
     "streams.rack.aware.assignment.tags": List = "", Any, Dynamic, Always below ["group.streams.rack.aware.assignment.tags" * 1]
-        => ignored "copies of states are placed by load alone";
+        => ignored "standby replicas are assigned by load only";
     "streams.session.timeout.ms": Int = "45000", AtLeast(1), Dynamic, Always below ["group.streams.session.timeout.ms" * 1]
-        => "A member of this group of Kafka Streams that is silent for longer is dead, in milliseconds.";
+        => "The session timeout of this Kafka Streams group's members, in milliseconds.";
 }

@@ -1,4 +1,5 @@
-//! Who has set a config, from the topic or the group down to the built-in default, and which setting counts.
+//! Resolves a config's effective value through its layers, from the topic or group override down to
+//! the built-in default.
 
 use std::borrow::Cow;
 
@@ -11,46 +12,46 @@ use super::{
 use crate::image::{ConfigMap, Image};
 use crate::record::Resource;
 
-/// What stands below a topic's own configs on one broker.
+/// The broker-level config layers that topic and group configs fall back to.
 #[derive(Debug, Clone, Copy)]
 pub struct Layers<'a> {
-    /// Set on this broker while it ran.
+    /// Dynamic configs of this broker.
     broker: Option<&'a ConfigMap>,
-    /// Set on all brokers while they ran.
+    /// Dynamic cluster-wide defaults.
     cluster: Option<&'a ConfigMap>,
-    /// Set in the broker's configuration at start.
+    /// The broker's static startup configuration.
     at_start: &'a ConfigMap,
 }
 
 /// One config as DescribeConfigs reports it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Described {
-    /// What is known of the config itself.
+    /// The config's definition.
     pub key: &'static ConfigKey,
-    /// The value that counts, as Kafka writes it; `None` is null, or a secret.
+    /// The effective value in Kafka's canonical form; `None` if it is null or sensitive.
     pub value: Option<String>,
-    /// Where that value was set.
+    /// The source of the effective value.
     pub source: Source,
-    /// Whether it can be changed while the broker runs.
+    /// Whether the config cannot be changed at runtime.
     pub read_only: bool,
-    /// Every setting that could count, the one that does first.
+    /// All candidate values, in order of precedence.
     pub synonyms: Vec<DescribedSynonym>,
 }
 
-/// One place where a config's value could come from.
+/// One candidate source of a config's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedSynonym {
-    /// The name under which it is set there.
+    /// The config's name in this source.
     pub name: &'static str,
-    /// The value there.
+    /// The value in this source.
     pub value: Option<String>,
-    /// The place.
+    /// The source.
     pub source: Source,
 }
 
 impl<'a> Layers<'a> {
-    /// The layers on one broker, or on a coordinator, which is none: `at_start` holds what its configuration file and
-    /// command line say.
+    /// Creates the layers for `broker`, or for a coordinator if it is `None`. `at_start` holds the
+    /// settings from the configuration file and command line.
     pub fn new(
         image: &'a Image,
         broker: impl Into<Option<BrokerId>>,
@@ -64,13 +65,13 @@ impl<'a> Layers<'a> {
         }
     }
 
-    /// A broker's own config: the value that counts and where it was set.
+    /// Returns a broker config's effective value and its source.
     pub fn broker_value(&self, key: &'static ConfigKey) -> (Option<&'a str>, Source) {
         let set = self.settings(key.name).into_iter().flatten().next();
         set.map_or((key.default, Source::Default), |(value, source)| (Some(value), source))
     }
 
-    /// A number of the broker's configs; `None` if it is null, or more than fits.
+    /// Returns a numeric broker config, or `None` if it is null or does not fit in `T`.
     pub fn number<T: TryFrom<i64>>(&self, name: &str) -> Option<T> {
         let (value, _) = self.broker_value(broker_key(name)?);
         value?.trim().parse::<i64>().ok()?.try_into().ok()
@@ -82,7 +83,8 @@ impl<'a> Layers<'a> {
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// A topic's config: the value that counts, in the topic's unit, and where it was set.
+    /// Returns a topic config's effective value, in the topic's unit, and its source. `own` holds
+    /// the topic's overrides.
     pub fn topic_value(
         &self,
         own: Option<&'a ConfigMap>,
@@ -101,7 +103,7 @@ impl<'a> Layers<'a> {
         (Cow::Borrowed(key.default.unwrap_or_default()), Source::Default)
     }
 
-    /// Every config of a topic, with all the places its value could come from.
+    /// Describes every config of a topic, including synonyms.
     pub fn describe_topic(&self, own: Option<&ConfigMap>) -> Vec<Described> {
         TOPIC_CONFIGS.iter().filter_map(|key| self.describe_topic_key(own, key)).collect()
     }
@@ -125,7 +127,7 @@ impl<'a> Layers<'a> {
         Some(Described { key, value: shown(key, &value), source, read_only: false, synonyms })
     }
 
-    /// A group's config: the value that counts, and where it was set.
+    /// Returns a group config's effective value and its source. `own` holds the group's overrides.
     pub fn group_value(
         &self,
         own: Option<&'a ConfigMap>,
@@ -137,7 +139,7 @@ impl<'a> Layers<'a> {
         }
     }
 
-    /// Every config of a group.
+    /// Describes every config of a group.
     pub fn describe_group(&self, own: Option<&ConfigMap>) -> Vec<Described> {
         let describe = |key: &'static ConfigKey| {
             let (value, source) = self.group_value(own, key);
@@ -153,14 +155,15 @@ impl<'a> Layers<'a> {
             }
             Described { key, value: shown(key, &value), source, read_only: false, synonyms }
         };
-        // What only Corelog has is listed where somebody has set it.
+        // Corelog-specific configs are listed only when set.
         let is_set = |name: &str| own.is_some_and(|own| own.contains_key(name));
         let listed = |key: &&ConfigKey| key.listing == Listing::Always || is_set(key.name);
         GROUP_CONFIGS.iter().filter(listed).map(describe).collect()
     }
 
-    /// Whether what stands below a topic's config is told. As in Kafka, a broker's config in another unit is told only
-    /// below the first: `log.retention.hours` alone counts, but neither it nor that it was set is shown.
+    /// Whether DescribeConfigs reports a topic config's broker synonyms. As in Kafka, they are
+    /// reported only if the first synonym has a value: `log.retention.hours` alone takes effect but
+    /// is not shown as a source.
     fn tells_below(&self, key: &'static ConfigKey) -> bool {
         key.synonyms.first().is_some_and(|first| {
             self.settings(first.name).iter().any(Option::is_some)
@@ -168,7 +171,7 @@ impl<'a> Layers<'a> {
         })
     }
 
-    /// The broker's configs that stand below a topic's, set ones first.
+    /// Appends the broker synonyms of a topic config: explicit values first, then defaults.
     fn push_below(&self, list: &mut Vec<DescribedSynonym>, key: &'static ConfigKey) {
         let below = || key.synonyms.iter().filter_map(|synonym| broker_key(synonym.name));
         for below in below() {
@@ -183,7 +186,7 @@ impl<'a> Layers<'a> {
         }
     }
 
-    /// Every config of the broker, with all the places its value could come from.
+    /// Describes every broker config, including synonyms.
     pub fn describe_broker(&self) -> Vec<Described> {
         let describe = |key: &'static ConfigKey| {
             let mut synonyms = Vec::new();
@@ -210,7 +213,7 @@ impl<'a> Layers<'a> {
         BROKER_CONFIGS.iter().chain(UNUSED_BROKER_CONFIGS).filter_map(describe).collect()
     }
 
-    /// What is set on all brokers while they run, and nothing else: the broker resource without a name.
+    /// Describes only the dynamic cluster-wide defaults (the broker resource with an empty name).
     pub fn describe_cluster(&self) -> Vec<Described> {
         let set = self.cluster.into_iter().flatten();
         let describe = |(name, value): (&String, &String)| {
@@ -228,7 +231,7 @@ impl<'a> Layers<'a> {
         set.filter_map(describe).collect()
     }
 
-    /// What the three layers say of a broker's config, the one that counts first.
+    /// Returns a broker config's value in each of the three layers, in order of precedence.
     fn settings(&self, name: &str) -> [Option<(&'a str, Source)>; 3] {
         let from = |layer: Option<&'a ConfigMap>, source| {
             layer.and_then(|layer| layer.get(name)).map(|value| (value.as_str(), source))
@@ -242,7 +245,7 @@ impl<'a> Layers<'a> {
 }
 
 impl Synonym {
-    /// A broker's value in the topic's unit.
+    /// Converts a broker config's value to the topic config's unit.
     fn scaled<'a>(&self, value: &'a str) -> Cow<'a, str> {
         match value.trim().parse::<i64>() {
             Ok(number) if number < 0 && self.scale > 1 => Cow::Borrowed("-1"),
@@ -254,7 +257,7 @@ impl Synonym {
     }
 }
 
-/// A value as clients see it. A secret is not shown.
+/// Returns the value as shown to clients, or `None` if it is sensitive.
 fn shown(key: &ConfigKey, value: &str) -> Option<String> {
     (!key.is_sensitive()).then(|| canonical(Some(key), value))
 }

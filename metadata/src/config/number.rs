@@ -1,19 +1,20 @@
-//! Numbers as Java reads and writes them, so that a value looks here as it looks in Kafka.
+//! Parses and formats numbers as Java does, so that config values are displayed as in Kafka.
 
-/// Reads what `Double.parseDouble` reads, but hexadecimal, and but NaN: no config means anything by it.
+/// Parses like `Double.parseDouble`, except for hexadecimal and NaN, which no config needs.
 pub(super) fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim();
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if unsigned == "Infinity" {
         return Some(if text.starts_with('-') { f64::NEG_INFINITY } else { f64::INFINITY });
     }
-    // Java takes the suffixes of its literals; Rust takes "inf" and "nan", in any case.
+    // Java accepts literal suffixes. Rust accepts "inf" and "nan" in any case, which must be
+    // rejected.
     let digits = text.strip_suffix(['f', 'F', 'd', 'D']).unwrap_or(text);
     let is_number = unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     if is_number { digits.parse().ok() } else { None }
 }
 
-/// Writes what `Double.toString` writes: `0.5`, `1.0`, `1.0E-4`, `1.7976931348623157E308`.
+/// Formats like `Double.toString`: `0.5`, `1.0`, `1.0E-4`, `1.7976931348623157E308`.
 pub(super) fn double_text(number: f64) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "Infinity" } else { "-Infinity" }.to_owned();
@@ -38,7 +39,7 @@ mod tests {
 
     #[test]
     fn numbers_are_written_as_java_writes_them() {
-        // What a client sets │ what Kafka 4.4 shows.
+        // (value set by the client, value shown by Kafka 4.4)
         for (given, shown) in [
             (".5", "0.5"),
             (" +.5 ", "0.5"),

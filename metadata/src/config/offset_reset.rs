@@ -1,6 +1,6 @@
-//! Where a share group begins: the words of `share.auto.offset.reset`, durations as Java writes them among them.
+//! Parses `share.auto.offset.reset` values, including Java-style ISO 8601 durations.
 
-/// How many milliseconds `by_duration:PnDTnHnMn.nS` goes back. `None`: it is no such text.
+/// Parses `by_duration:PnDTnHnMn.nS` into milliseconds. Returns `None` for any other value.
 pub fn offset_reset_back_ms(text: &str) -> Option<i64> {
     let text = text.trim().to_ascii_lowercase();
     let rest = text.strip_prefix("by_duration:p")?;
@@ -42,7 +42,7 @@ fn whole(digits: &str) -> Option<i64> {
     digits.parse().ok().filter(|_| is_number)
 }
 
-/// Whether this is a value of `share.auto.offset.reset`.
+/// Whether `text` is a valid `share.auto.offset.reset` value.
 pub(crate) fn is_offset_reset(text: &str) -> bool {
     let text = text.trim();
     ["latest", "earliest"].iter().any(|word| text.eq_ignore_ascii_case(word))

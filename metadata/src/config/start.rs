@@ -1,20 +1,21 @@
-//! The settings of a configuration file, by Kafka's names: which are refused, and which do nothing.
+//! Validates the Kafka-named settings in a configuration file, rejecting invalid ones and reporting
+//! those without effect.
 
 use super::{Effect, InvalidValue, broker_key, canonical, check_broker_configs, topic_key};
 use crate::image::ConfigMap;
 
-/// What the process with the configuration file does.
+/// The role of the process that reads the configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It is a broker and a coordinator.
+    /// Both a broker and a coordinator.
     Both,
-    /// It is a broker of a cluster.
+    /// Only a broker.
     Broker,
-    /// It decides for a cluster.
+    /// Only a coordinator.
     Coordinator,
 }
 
-/// What the one who decides for the cluster reads, and no broker.
+/// Settings that only the controller reads.
 const DECIDED: &[&str] = &[
     "auto.leader.rebalance.enable",
     "default.replication.factor",
@@ -28,18 +29,19 @@ const DECIDED: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// Settings that may be used, and what to tell the operator about those that do nothing.
+/// Validated startup settings, with warnings about those that have no effect.
 pub struct AtStart {
-    /// The settings as they are kept and shown.
+    /// The settings in canonical form.
     pub settings: ConfigMap,
     /// One sentence for each setting without an effect.
     pub notes: Vec<String>,
 }
 
-/// Looks at the settings of a configuration file before anything depends on them.
+/// Validates the settings of a configuration file at startup.
 ///
 /// # Errors
-/// One line that names every setting that cannot be used, and says why.
+/// Fails if any setting is unknown, invalid, or replaced by a configuration file key. The one-line
+/// message names each such setting and the reason.
 pub fn at_start(given: &ConfigMap, role: Role) -> Result<AtStart, String> {
     let refused: Vec<String> =
         given.iter().filter_map(|(name, value)| refusal(name, value)).collect();
@@ -54,19 +56,19 @@ pub fn at_start(given: &ConfigMap, role: Role) -> Result<AtStart, String> {
     Ok(AtStart { settings: settings.collect(), notes: notes.collect() })
 }
 
-/// Why a setting does nothing in this process, if it does nothing.
+/// Returns the reason why a setting has no effect in this role, if so.
 fn useless(name: &str, role: Role) -> Option<&'static str> {
     match (broker_key(name)?.effect, role, DECIDED.contains(&name)) {
         (Effect::None(why), ..) => Some(why),
         (Effect::Full, Role::Broker, true) => {
-            Some("coordinators decide, and read it from their file")
+            Some("only coordinators read it from their file")
         }
         (Effect::Full, Role::Coordinator, false) => Some("brokers read it from their file"),
         (Effect::Full | Effect::DefaultOnly(_) | Effect::Key(_), ..) => None,
     }
 }
 
-/// Why a setting cannot be used.
+/// Returns the error message if a setting must be rejected.
 fn refusal(name: &str, value: &str) -> Option<String> {
     let Some(key) = broker_key(name) else {
         let below = topic_key(name).and_then(|key| key.synonyms.first());
@@ -79,7 +81,7 @@ fn refusal(name: &str, value: &str) -> Option<String> {
         });
     };
     if let Effect::Key(instead) = key.effect {
-        return Some(format!("setting '{name}' is the key or flag '{instead}' here"));
+        return Some(format!("setting '{name}' is replaced by the key or flag '{instead}'"));
     }
     let wrong: InvalidValue = super::check_broker_value(name, value).err()?;
     Some(format!("setting '{name}': {wrong}"))
@@ -97,7 +99,7 @@ mod tests {
 
     #[test]
     fn every_setting_that_cannot_be_used_is_named() {
-        let wrong = |name, value| checked(&[(name, value)]).err().expect("it is refused");
+        let wrong = |name, value| checked(&[(name, value)]).err().expect("the setting is rejected");
         assert_eq!(wrong("retention.hours", "72"), "setting 'retention.hours' is unknown");
         assert_eq!(
             wrong("retention.ms", "72"),
@@ -108,14 +110,14 @@ mod tests {
             "setting 'log.segment.bytes': Invalid value 7 for configuration log.segment.bytes: \
              Value must be at least 1048576"
         );
-        assert_eq!(wrong("log.dirs", "/a,/b"), "setting 'log.dirs' is the key or flag 'dir' here");
+        assert_eq!(wrong("log.dirs", "/a,/b"), "setting 'log.dirs' is replaced by the key or flag 'dir'");
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let told = wrong("authorizer.class.name", authorizer);
-        assert!(told.ends_with("a key of its own, authorization"), "{told}");
+        assert!(told.ends_with("the `authorization` key"), "{told}");
         let both = checked(&[("node.id", "1"), ("nope", "1"), ("num.partitions", "3")]);
         assert_eq!(
             both.err().as_deref(),
-            Some("setting 'node.id' is the key or flag 'id' here; setting 'nope' is unknown")
+            Some("setting 'node.id' is replaced by the key or flag 'id'; setting 'nope' is unknown")
         );
     }
 
@@ -139,7 +141,7 @@ mod tests {
         assert_eq!(
             notes(Role::Broker),
             [
-                "setting 'num.partitions' has no effect: coordinators decide, and read it from their file"
+                "setting 'num.partitions' has no effect: only coordinators read it from their file"
             ]
         );
         assert_eq!(

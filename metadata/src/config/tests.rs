@@ -1,4 +1,4 @@
-//! The tables are whole and sorted, values are judged as Kafka judges them, and the nearest setting counts.
+//! Tests the config tables, Kafka-compatible validation, and precedence.
 
 use protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 
@@ -140,7 +140,7 @@ fn values_are_kept_as_kafka_shows_them() {
     assert_eq!(shown("leader.replication.throttled.replicas", "0:1 , 0:1"), "0:1,0:1");
 }
 
-/// An image with a topic and these configs, and what the broker was started with.
+/// Builds an image with one topic and the `dynamic` configs, and a map of the startup settings.
 fn layered(dynamic: &[(Resource, &str, &str)], at_start: &[(&str, &str)]) -> (Image, ConfigMap) {
     let created = Record::TopicCreated { topic: topic(), name: "t".to_owned() };
     let set = |(resource, key, value): &(Resource, &str, &str)| Record::ConfigSet {
@@ -167,13 +167,13 @@ fn the_nearest_setting_counts() {
     let on_broker = (Resource::Broker(broker()), "log.retention.ms", "2");
     let on_all = (Resource::BrokerDefault, "log.retention.ms", "3");
     let at_start = ("log.retention.hours", "4");
-    // what is set │ the value │ its source
+    // (dynamic configs, startup settings, expected value, expected source)
     let hours = "14400000";
     let cases: [(&[_], &[_], _, _); 6] = [
         (&[own, on_broker.clone(), on_all.clone()], &[at_start], "1", Source::DynamicTopic),
         (&[on_broker, on_all.clone()], &[at_start], "2", Source::DynamicBroker),
         (&[on_all], &[at_start], "3", Source::DynamicDefaultBroker),
-        // As in Kafka, what is set in another unit counts, but is not told.
+        // As in Kafka, a synonym in another unit takes effect but is not reported as the source.
         (&[], &[at_start], hours, Source::Default),
         (&[], &[("log.retention.minutes", "-1"), at_start], "-1", Source::Default),
         (&[], &[], "604800000", Source::Default),
@@ -221,7 +221,7 @@ fn every_config_is_described_with_its_synonyms() {
 fn a_config_in_another_unit_is_told_below_the_first_only() {
     let on_all = (Resource::BrokerDefault, "log.retention.ms", "3");
     let hours = ("log.retention.hours", "4");
-    // what is set │ the synonyms of a topic's retention.ms
+    // (dynamic configs, startup settings, expected synonyms of retention.ms)
     let cases: [(&[_], &[_], &[_]); 4] = [
         (&[], &[], &[]),
         (&[], &[hours], &[]),

@@ -1,73 +1,75 @@
-//! A topic's configs as the data path uses them: resolved, parsed, typed.
+//! A topic's resolved and parsed configs, as used by the data path.
 
 use protocol::{BrokerId, PartitionIndex};
 
 use super::{ConfigKey, Layers, list_items, topic_key};
 use crate::image::ConfigMap;
 
-/// The largest `max.decompressed.message.bytes`, and its default: no record can be larger.
+/// The maximum and default value of `max.decompressed.message.bytes`. No record can be larger.
 const DECOMPRESSED_RECORD_MAX: u32 = 2_147_483_639;
 
-/// What counts for one topic on one broker. Times are milliseconds, sizes are bytes.
+/// The effective configuration of one topic on one broker. Times are in milliseconds and sizes in
+/// bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
-    /// What becomes of old records.
+    /// The `cleanup.policy`.
     pub cleanup: Cleanup,
-    /// The age at which a segment goes; `None` keeps it.
+    /// The age at which a segment is deleted; `None` for no limit.
     pub retention_ms: Option<u64>,
-    /// The size of a partition above which its oldest segments go; `None` sets no limit.
+    /// The partition size above which the oldest segments are deleted; `None` for no limit.
     pub retention_bytes: Option<u64>,
-    /// The size at which a new segment begins.
+    /// The size at which a segment is rolled.
     pub segment_bytes: u32,
-    /// The age at which a new segment begins.
+    /// The age at which a segment is rolled.
     pub segment_ms: u64,
-    /// The most by which `segment_ms` is shortened at random.
+    /// The maximum random jitter subtracted from `segment_ms`.
     pub segment_jitter_ms: u64,
-    /// The largest batch that is taken, with its header.
+    /// The maximum batch size, including the header.
     pub max_message_bytes: u32,
-    /// `errors.deadletterqueue.group.enable`: share groups may write their dead letters here.
+    /// `errors.deadletterqueue.group.enable`: whether share groups may use the topic as a
+    /// dead-letter queue.
     pub takes_dead_letters: bool,
-    /// The largest record of a compressed batch that is taken, decompressed; `None` is any.
+    /// The maximum decompressed size of a record in a compressed batch; `None` for no limit.
     pub decompressed_record_max: Option<u32>,
     /// How many replicas must be in sync for acks=all.
     pub min_insync_replicas: u32,
-    /// The codec in which batches are kept.
+    /// The codec with which batches are stored.
     pub compression: CompressionType,
-    /// How hard gzip tries; `None` is the library's choice.
+    /// The gzip compression level; `None` for the library's default.
     pub gzip_level: Option<u8>,
-    /// How hard zstd tries.
+    /// The zstd compression level.
     pub zstd_level: i32,
-    /// Whose timestamps count.
+    /// The `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// How far a record's timestamp may lie behind the clock.
+    /// How far a record's timestamp may be behind the broker's clock.
     pub timestamp_before_max_ms: u64,
-    /// How far a record's timestamp may lie ahead of the clock.
+    /// How far a record's timestamp may be ahead of the broker's clock.
     pub timestamp_after_max_ms: u64,
     /// How long tombstones stay readable.
     pub delete_retention_ms: u64,
-    /// How much must be uncompacted before a pass is worth it, from 0 to 1.
+    /// The minimum uncompacted fraction of the log that triggers compaction, from 0 to 1.
     pub min_cleanable_dirty_ratio: f64,
-    /// How long a record stays uncompacted at least.
+    /// The minimum time for which a record stays uncompacted.
     pub min_compaction_lag_ms: u64,
-    /// How long a record may stay uncompacted.
+    /// The maximum time for which a record stays uncompacted.
     pub max_compaction_lag_ms: u64,
-    /// Leaders that are held to a rate in what they send to followers that are not in sync.
+    /// The replicas that, as leaders, throttle replication to out-of-sync followers.
     pub leader_throttled: ThrottledReplicas,
-    /// Followers that are held to a rate while they are not in sync.
+    /// The replicas that, as followers, are throttled while out of sync.
     pub follower_throttled: ThrottledReplicas,
 }
 
-/// Replicas of a topic that are held to a rate while they are copied (KIP-73).
+/// The replicas of a topic that are subject to the replication throttle (KIP-73).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// These, by partition and broker; most often none.
+    /// The listed (partition, broker) pairs; usually empty.
     Listed(Vec<(i32, i32)>),
-    /// Every one.
+    /// All replicas.
     All,
 }
 
 impl ThrottledReplicas {
-    /// Reads `partition:broker` items, or `*`. What is neither counts as nothing.
+    /// Parses `*` or a list of `partition:broker` items. Ignores malformed items.
     pub fn parse(text: &str) -> Self {
         if text.trim() == "*" {
             return Self::All;
@@ -79,7 +81,7 @@ impl ThrottledReplicas {
         Self::Listed(list_items(text).filter_map(replica).collect())
     }
 
-    /// Whether a broker's replica of a partition is among them.
+    /// Whether `broker`'s replica of `partition` is throttled.
     pub fn contains(&self, partition: PartitionIndex, broker: BrokerId) -> bool {
         match self {
             Self::Listed(replicas) => replicas.contains(&(partition.get(), broker.get())),
@@ -88,21 +90,21 @@ impl ThrottledReplicas {
     }
 }
 
-/// What becomes of old records. Neither: all are kept.
+/// A topic's cleanup policy. If neither flag is set, all records are retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Cleanup {
-    /// Whole segments go by age and size.
+    /// Whether whole segments are deleted by age and size.
     pub delete: bool,
-    /// The newest record of each key stays.
+    /// Whether the log is compacted to the latest record of each key.
     pub compact: bool,
 }
 
-/// The codec in which a topic keeps its batches.
+/// The codec with which a topic stores its batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompressionType {
-    /// Each as it came.
+    /// Keep the producer's codec.
     Producer,
-    /// None.
+    /// No records were lost.
     Uncompressed,
     /// gzip.
     Gzip,
@@ -114,20 +116,20 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// Whose timestamps a topic's records carry.
+/// The source of a topic's record timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// Set by the producer.
     CreateTime,
-    /// The moment of the append.
+    /// Set by the broker on append.
     LogAppendTime,
 }
 
 impl TopicConfig {
-    /// Resolves every config of a topic: `own` is what was set on the topic itself.
+    /// Resolves all configs of a topic. `own` holds the topic's overrides.
     ///
-    /// Values were checked when they were set. One that cannot be read now (an older release took it) counts as its
-    /// default: a log must open.
+    /// Values are validated when set. An unparsable value, accepted by an older release, falls back
+    /// to the default so that the log can still be opened.
     pub fn resolve(layers: &Layers<'_>, own: Option<&ConfigMap>) -> Self {
         let values = Values { layers, own };
         Self {
@@ -174,13 +176,13 @@ impl Values<'_> {
         read(value.trim())
     }
 
-    /// The number that counts, or the default if that is none.
+    /// Returns the effective numeric value, or the default if it cannot be parsed.
     fn get<T: std::str::FromStr + Default>(&self, name: &str) -> T {
         let default = || key(name).default.and_then(|text| text.parse().ok()).unwrap_or_default();
         self.text(name, |text| text.parse().ok()).unwrap_or_else(default)
     }
 
-    /// The number that counts, where a negative one means that there is no limit.
+    /// Returns the effective numeric value; a negative value means no limit and yields `None`.
     fn limit(&self, name: &str) -> Option<u64> {
         u64::try_from(self.get::<i64>(name)).ok()
     }
@@ -212,5 +214,5 @@ impl Values<'_> {
 }
 
 fn key(name: &str) -> &'static ConfigKey {
-    topic_key(name).expect("every name above stands in the table (a test resolves them all)")
+    topic_key(name).expect("every name used here is in the topic table (checked by a test)")
 }

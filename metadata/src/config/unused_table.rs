@@ -1,7 +1,8 @@
-//! Kafka's broker configs without an effect here, by the reason.
+//! Kafka broker configs that have no effect in Corelog, grouped by reason.
 //!
-//! Those that Kafka lets one change while it runs are listed always, as its tools expect. The others are taken from a
-//! configuration file, with a note in the log, and listed only then: their defaults would say what is not so.
+//! Configs that are dynamic in Kafka are always listed, as its tools expect. The others are
+//! accepted in a configuration file with a log message, and listed only if set, because their
+//! defaults would be misleading.
 
 macro_rules! unused {
     (
@@ -28,7 +29,7 @@ macro_rules! unused {
 }
 
 unused! {
-    /// Kafka's broker configs without an effect here, by the reason.
+    /// Kafka broker configs that have no effect in Corelog, grouped by reason.
     UNUSED_BROKER_CONFIGS;
     default_only "there are no plug-ins" {
         "alter.config.policy.class.name": Class = null, Any, Static, WhenSet;
@@ -46,10 +47,10 @@ unused! {
         "sasl.server.callback.handler.class": Class = null, Any, Static, WhenSet;
         "ssl.engine.factory.class": Class = null, Any, PerBroker, Always;
     }
-    default_only "rules are switched on by a key of its own, authorization" {
+    default_only "ACLs are enabled with the `authorization` key" {
         "authorizer.class.name": String = "", Any, Static, WhenSet;
     }
-    default_only "brokers reach each other by `native`, without TLS" {
+    default_only "inter-broker traffic uses the `native` listener, without TLS" {
         "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Static, WhenSet;
     }
     default_only "there is no tiered storage" {
@@ -80,7 +81,7 @@ unused! {
         "ssl.truststore.password": Password = null, Any, PerListener, Always;
         "ssl.truststore.type": String = "JKS", Any, PerListener, Always;
     }
-    ignored "each of `[[listeners]]` in the configuration file says how clients log in" {
+    ignored "authentication is configured per `[[listeners]]` entry in the configuration file" {
         "connection.failed.authentication.delay.ms": Int = "100", AtLeast(0), Static, WhenSet;
         "sasl.enabled.mechanisms": List = "GSSAPI", Any, PerBroker, Always;
         "sasl.jaas.config": Password = null, Any, PerBroker, Always;
@@ -134,11 +135,11 @@ unused! {
         "delegation.token.max.lifetime.ms": Long = "604800000", AtLeast(1), Static, WhenSet;
         "delegation.token.secret.key": Password = null, Any, Static, WhenSet;
     }
-    ignored "there is one port for Kafka clients, and it speaks plain text" {
+    ignored "there is a single plaintext port for Kafka clients" {
         "early.start.listeners": List = null, Any, Static, WhenSet;
         "listener.security.protocol.map": String = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Any, PerBroker, Always;
     }
-    ignored "brokers talk to each other where native clients connect" {
+    ignored "inter-broker traffic uses the native listener" {
         "inter.broker.listener.name": String = null, Any, Static, WhenSet;
     }
     ignored "there is no tiered storage" {
@@ -172,12 +173,12 @@ unused! {
         "remote.log.storage.manager.class.path": String = null, Any, Static, WhenSet;
         "remote.log.storage.manager.impl.prefix": String = "rsm.config.", Any, Static, WhenSet;
     }
-    ignored "a share group's partitions are shared out at once" {
+    ignored "share group partitions are assigned immediately" {
         "group.share.assignment.interval.ms": Int = "1000", AtLeast(0), Dynamic, Always;
         "group.share.max.assignment.interval.ms": Int = "15000", AtLeast(0), Static, WhenSet;
         "group.share.min.assignment.interval.ms": Int = "0", AtLeast(0), Static, WhenSet;
     }
-    ignored "there is one way to share partitions out" {
+    ignored "there is only one share group assignor" {
         "group.share.assignors": List = "simple", Any, Static, WhenSet;
     }
     ignored "each change of a share group is one small record, written at once" {
@@ -189,7 +190,7 @@ unused! {
         "share.coordinator.threads": Int = "1", AtLeast(1), Static, WhenSet;
         "share.fetch.purgatory.purge.interval.requests": Int = "1000", Any, Static, WhenSet;
     }
-    ignored "a group's tasks are shared out at once" {
+    ignored "tasks are assigned immediately" {
         "group.streams.assignment.interval.ms": Int = "1000", AtLeast(0), Dynamic, Always;
         "group.streams.max.assignment.interval.ms": Int = "15000", AtLeast(0), Static, WhenSet;
         "group.streams.min.assignment.interval.ms": Int = "0", AtLeast(0), Static, WhenSet;
@@ -197,16 +198,16 @@ unused! {
     ignored "there is only one assignor" {
         "group.streams.assignors": List = "sticky", Any, Static, WhenSet;
     }
-    ignored "copies of states are placed by load alone" {
+    ignored "standby replicas are assigned by load only" {
         "group.streams.rack.aware.assignment.tags": List = "", Any, Static, WhenSet;
     }
-    ignored "descriptions of topologies are not kept" {
+    ignored "topology descriptions are not stored" {
         "group.streams.topology.description.plugin.class": Class = null, Any, Static, WhenSet;
     }
-    ignored "a transaction is aborted as soon as its time is up" {
+    ignored "a transaction is aborted as soon as it times out" {
         "transaction.abort.timed.out.transaction.cleanup.interval.ms": Int = "10000", AtLeast(1), Static, WhenSet;
     }
-    ignored "logs are read in pieces of one size" {
+    ignored "logs are loaded with a fixed buffer size" {
         "transaction.state.log.load.buffer.size": Int = "5242880", AtLeast(1), Static, WhenSet;
     }
     ignored "two-phase commit is not offered, nor is it by Kafka's releases" {
@@ -216,7 +217,7 @@ unused! {
         "quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
     }
-    ignored "copies are held to their rate at every moment, without windows" {
+    ignored "the replication throttle is applied continuously, without sample windows" {
         "replication.quota.window.num": Int = "11", AtLeast(1), Static, WhenSet;
         "replication.quota.window.size.seconds": Int = "1", AtLeast(1), Static, WhenSet;
     }
@@ -231,7 +232,7 @@ unused! {
         "num.replica.alter.log.dirs.threads": Int = null, Any, Static, WhenSet;
         "replica.alter.log.dirs.io.max.bytes.per.second": Long = "9223372036854775807", AtLeast(0), Dynamic, WhenSet;
     }
-    ignored "the coordinators keep their log and their clock themselves" {
+    ignored "the coordinators manage their own log and timeouts" {
         "broker.heartbeat.interval.ms": Int = "2000", Any, Static, WhenSet;
         "broker.session.timeout.ms": Int = "9000", Any, Static, WhenSet;
         "controller.listener.names": List = null, Any, Static, WhenSet;
@@ -265,7 +266,7 @@ unused! {
         "num.recovery.threads.per.data.dir": Int = "2", AtLeast(1), Dynamic, Always;
         "num.replica.fetchers": Int = "1", AtLeast(1), Dynamic, Always;
     }
-    ignored "a group's partitions are shared out at once" {
+    ignored "partitions are assigned immediately" {
         "group.consumer.assignment.interval.ms": Int = "1000", AtLeast(0), Dynamic, Always;
         "group.consumer.max.assignment.interval.ms": Int = "15000", AtLeast(0), Static, WhenSet;
         "group.consumer.min.assignment.interval.ms": Int = "0", AtLeast(0), Static, WhenSet;
@@ -273,14 +274,14 @@ unused! {
     ignored "classic and KIP-848 groups are always served" {
         "group.coordinator.rebalance.protocols": List = "classic,consumer,streams", EachOf(&["consumer", "classic", "share", "streams"]), Static, WhenSet;
     }
-    ignored "a group writes without waiting for others and reads without a buffer of its own" {
+    ignored "group coordinator writes do not linger, and loading uses no dedicated buffer" {
         "group.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Static, WhenSet;
         "group.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Dynamic, Always;
         "offsets.commit.timeout.ms": Int = "5000", AtLeast(1), Static, WhenSet;
         "offsets.load.buffer.size": Int = "5242880", AtLeast(1), Static, WhenSet;
         "offsets.topic.compression.codec": Int = "0", Any, Static, WhenSet;
     }
-    ignored "requests that wait are found by what they wait for" {
+    ignored "delayed requests need no purgatory purging" {
         "delete.records.purgatory.purge.interval.requests": Int = "1", Any, Static, WhenSet;
         "fetch.purgatory.purge.interval.requests": Int = "1000", Any, Static, WhenSet;
         "producer.purgatory.purge.interval.requests": Int = "1000", Any, Static, WhenSet;
@@ -296,7 +297,7 @@ unused! {
         "metrics.sample.window.ms": Long = "30000", AtLeast(1), Static, WhenSet;
         "telemetry.max.bytes": Int = "1048576", AtLeast(1), Static, WhenSet;
     }
-    ignored "leaders send at once what is new" {
+    ignored "leaders send new records to followers immediately" {
         "replica.fetch.backoff.ms": Int = "1000", AtLeast(0), Static, WhenSet;
         "replica.fetch.max.bytes": Int = "1048576", AtLeast(0), Static, Always;
         "replica.fetch.min.bytes": Int = "1", Any, Static, Always;
@@ -309,13 +310,13 @@ unused! {
         "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Static, WhenSet;
         "socket.connection.setup.timeout.ms": Long = "10000", Any, Static, WhenSet;
     }
-    ignored "a consumer that names its rack always reads there" {
+    ignored "a consumer that sends its rack always reads from a replica in that rack" {
         "replica.selector.class": String = null, Any, Static, Always;
     }
     ignored "leadership is always handed over before the broker stops" {
         "controlled.shutdown.enable": Boolean = "true", Any, Static, Always;
     }
-    ignored "compaction runs where a topic asks for it, one log at a time on each core" {
+    ignored "compaction is enabled per topic and runs on one log at a time per core" {
         "log.cleaner.enable": Boolean = "true", Any, Static, Always;
         "log.cleaner.io.buffer.load.factor": Double = "0.9", Any, Dynamic, Always;
         "log.cleaner.io.buffer.size": Int = "524288", AtLeast(0), Dynamic, Always;
@@ -328,27 +329,27 @@ unused! {
         "log.flush.scheduler.interval.ms": Long = "9223372036854775807", Any, Static, Always;
         "log.flush.start.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), Static, WhenSet;
     }
-    ignored "the index of a segment has the size it needs" {
+    ignored "segment indexes are sized automatically" {
         "log.index.interval.bytes": Int = "4096", AtLeast(0), Dynamic, Always;
         "log.index.size.max.bytes": Int = "10485760", AtLeast(4), Dynamic, Always;
     }
-    ignored "segments always get their space when they begin" {
+    ignored "segments are always preallocated" {
         "log.preallocate": Boolean = "false", Any, Dynamic, Always;
     }
-    ignored "readers hold what they read, so a file can go at once" {
+    ignored "readers keep their data open, so files are deleted immediately" {
         "log.segment.delete.delay.ms": Long = "60000", AtLeast(0), Dynamic, Always;
     }
-    ignored "lz4 has one level here" {
+    ignored "the lz4 encoder has only one level" {
         "compression.lz4.level": Int = "9", Between(1, 17), Dynamic, Always;
     }
     ignored "no fetch sessions are kept" {
         "max.incremental.fetch.session.cache.slots": Int = "1000", AtLeast(0), Static, Always;
     }
-    ignored "the system chooses the sizes of a socket's buffers" {
+    ignored "the operating system chooses socket buffer sizes" {
         "socket.receive.buffer.bytes": Int = "102400", Any, Static, Always;
         "socket.send.buffer.bytes": Int = "102400", Any, Static, Always;
     }
-    ignored "1,024 connections may wait for each core" {
+    ignored "the listen backlog is fixed at 1,024 connections per core" {
         "socket.listen.backlog.size": Int = "50", AtLeast(1), Static, Always;
     }
 }

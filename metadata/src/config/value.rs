@@ -1,4 +1,4 @@
-//! Is this text a value of that config? Kafka's rules and Kafka's words.
+//! Validates config values with Kafka's rules and error messages.
 
 use std::collections::BTreeMap;
 
@@ -9,74 +9,77 @@ use super::{
     Check, ConfigKey, Effect, Kind, Layers, VALUE_UNITS_MAX, broker_key, group_key, topic_key,
 };
 
-/// Why a text is no value of a config. Kafka answers it with INVALID_CONFIG.
+/// Why a config value is invalid. Reported to clients as INVALID_CONFIG.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidValue {
-    /// No config has this name.
+    /// The topic config name is unknown.
     #[error("Unknown topic config name: {0}")]
     UnknownTopicConfig(String),
-    /// No config has this name.
+    /// The broker config name is unknown.
     #[error("Unknown broker config name: {0}")]
     UnknownBrokerConfig(String),
-    /// No config has this name.
+    /// The group config name is unknown.
     #[error("Unknown group config name: {0}")]
     UnknownGroupConfig(String),
-    /// A group's config is beyond what the broker allows.
+    /// A group config is outside the range that the broker allows.
     #[error("{name} must be in the range {least} to {most} inclusive.")]
     GroupRange {
-        /// The config.
+        /// The config name.
         name: &'static str,
-        /// The least that the broker allows.
+        /// The minimum that the broker allows.
         least: i64,
-        /// The most that it allows.
+        /// The maximum that the broker allows.
         most: i64,
     },
-    /// A member would be dead before its next heartbeat.
+    /// The session timeout is not greater than the heartbeat interval.
     #[error("{0} must be greater than {1}")]
     GroupOrder(&'static str, &'static str),
-    /// The value's shape or size is wrong.
+    /// The value has the wrong type or is out of range.
     #[error("Invalid value {value} for configuration {name}: {reason}")]
     Value {
-        /// The config.
+        /// The config name.
         name: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// What is wrong with it.
+        /// Why the value is invalid.
         reason: String,
     },
-    /// A list with nothing between two commas.
+    /// A list has an empty item.
     #[error("Configuration '{0}' values must not be empty.")]
     EmptyItem(&'static str),
-    /// A list that names an item twice.
+    /// A list has a duplicate item.
     #[error("Configuration '{0}' values must not be duplicated.")]
     RepeatedItem(&'static str),
-    /// More than [`VALUE_UNITS_MAX`].
+    /// The value is longer than [`VALUE_UNITS_MAX`].
     #[error(
         "The configuration value cannot be added because it exceeds the maximum value size of {VALUE_UNITS_MAX} bytes."
     )]
     TooLong,
-    /// Two configs that contradict each other.
+    /// `min.compaction.lag.ms` exceeds `max.compaction.lag.ms`.
     #[error(
         "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
     )]
     CompactionLag {
-        /// The lower limit.
+        /// The value of `min.compaction.lag.ms`.
         min: i64,
-        /// The upper limit, which is lower.
+        /// The value of `max.compaction.lag.ms`.
         max: i64,
     },
-    /// No client could connect any more.
+    /// The connection limits would lock out all clients.
     #[error(
         "requirement failed: max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides \
          property is set."
     )]
     NoConnections,
-    /// A value that promises what the broker cannot do yet.
+    /// The value enables a feature that the broker does not support.
     #[error("{0}")]
     Unsupported(&'static str),
 }
 
-/// Whether a topic's config may have this value.
+/// Validates one topic config.
+///
+/// # Errors
+/// Fails if the name is unknown, or the value is invalid or unsupported.
 pub fn check_topic_value(name: &str, value: &str) -> Result<(), InvalidValue> {
     let key = topic_key(name).ok_or_else(|| InvalidValue::UnknownTopicConfig(name.to_owned()))?;
     if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
@@ -87,7 +90,10 @@ pub fn check_topic_value(name: &str, value: &str) -> Result<(), InvalidValue> {
     check_value(key, value)
 }
 
-/// Whether all configs of one topic may stand together.
+/// Validates all configs of a topic together.
+///
+/// # Errors
+/// Fails if a value is invalid or the minimum compaction lag exceeds the maximum.
 pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), InvalidValue> {
     for (name, value) in configs {
         check_topic_value(name, value)?;
@@ -103,7 +109,11 @@ pub fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<(), Inv
     }
 }
 
-/// Whether all configs of one group may stand together, on a broker with these settings.
+/// Validates all configs of a group against the broker's limits in `layers`.
+///
+/// # Errors
+/// Fails if a name is unknown, a value is invalid or outside the broker's limits, or a session
+/// timeout does not exceed its heartbeat interval.
 pub fn check_group_configs(
     configs: &BTreeMap<String, String>,
     layers: &Layers<'_>,
@@ -184,7 +194,10 @@ pub fn check_group_configs(
     Ok(())
 }
 
-/// Whether a broker's config may have this value.
+/// Validates one broker config.
+///
+/// # Errors
+/// Fails if the name is unknown, the value is invalid, or a list has duplicates.
 pub fn check_broker_value(name: &str, value: &str) -> Result<(), InvalidValue> {
     let key = broker_key(name).ok_or_else(|| InvalidValue::UnknownBrokerConfig(name.to_owned()))?;
     check_value(key, value)?;
@@ -193,7 +206,7 @@ pub fn check_broker_value(name: &str, value: &str) -> Result<(), InvalidValue> {
         _ => return Ok(()),
     };
     items.sort_unstable();
-    // Of a topic's lists Kafka drops what is there twice.
+    // Broker lists reject duplicates, whereas Kafka deduplicates topic lists.
     if items.is_sorted_by(|one, other| one < other) {
         Ok(())
     } else {
@@ -201,7 +214,10 @@ pub fn check_broker_value(name: &str, value: &str) -> Result<(), InvalidValue> {
     }
 }
 
-/// Whether all configs that were set on a broker, or on all of them, may stand together.
+/// Validates the combination of a broker's configs, or of the cluster-wide defaults.
+///
+/// # Errors
+/// Fails if `max.connections.per.ip` is 0 without any overrides.
 pub fn check_broker_configs(configs: &BTreeMap<String, String>) -> Result<(), InvalidValue> {
     let text = |name| configs.get(name).map_or("", |value| value.trim());
     let locks_out = text("max.connections.per.ip").parse() == Ok(0);
@@ -211,15 +227,15 @@ pub fn check_broker_configs(configs: &BTreeMap<String, String>) -> Result<(), In
     Ok(())
 }
 
-/// The items of a list's text: what stands between commas, without the blanks around it.
+/// Iterates over the trimmed items of a comma-separated list.
 pub fn list_items(value: &str) -> impl Iterator<Item = &str> {
     let value = value.trim();
     let parts = if value.is_empty() { None } else { Some(value.split(',').map(str::trim)) };
     parts.into_iter().flatten()
 }
 
-/// A value in the form in which Kafka shows it: no blanks around it, numbers as Java writes them, no list item of a
-/// topic's twice.
+/// Returns a value in Kafka's canonical form: trimmed, with numbers formatted as in Java and
+/// duplicate list items removed.
 pub fn canonical(key: Option<&ConfigKey>, value: &str) -> String {
     let trimmed = value.trim();
     let Some(key) = key else { return trimmed.to_owned() };
@@ -257,7 +273,7 @@ fn check_value(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue>
     Err(InvalidValue::Value { name: key.name, value: value.to_owned(), reason })
 }
 
-/// Whether a text has the shape and size of a config's values.
+/// Validates a value's type, length and range.
 fn check_shape(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue> {
     if value.encode_utf16().count() > VALUE_UNITS_MAX {
         return Err(InvalidValue::TooLong);
@@ -285,12 +301,12 @@ fn check_shape(key: &'static ConfigKey, value: &str) -> Result<(), InvalidValue>
             Check::ConnectionsByAddress => match connections_by_address(value) {
                 Some(_) => Ok(()),
                 None => wrong(
-                    "Write ADDRESS:CONNECTIONS,ADDRESS:CONNECTIONS,... without names of hosts"
+                    "Expected ADDRESS:CONNECTIONS,ADDRESS:CONNECTIONS,... with IP addresses, not host names"
                         .to_owned(),
                 ),
             },
             Check::OffsetReset if !super::offset_reset::is_offset_reset(number) => {
-                wrong("Write latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
+                wrong("Expected latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
             }
             _ => Ok(()),
         },
@@ -349,7 +365,8 @@ fn throttled_replicas(value: &str) -> bool {
         })
 }
 
-/// Reads `address:connections` items; `None` if one is none. Names are not looked up.
+/// Parses `address:connections` items. Returns `None` if any item is malformed. Host names are not
+/// resolved.
 pub fn connections_by_address(value: &str) -> Option<Vec<(IpAddr, usize)>> {
     let item = |item: &str| {
         let (address, connections) = item.rsplit_once(':')?;

@@ -1,6 +1,7 @@
-//! Commands and replies in bytes, as brokers and coordinators send them to each other.
+//! The binary encoding of commands and replies between brokers and coordinators.
 //!
-//! `version: u8 | kind: u8 | fields`, written like the fields of metadata records. One value has one form.
+//! The layout is `version: u8 | kind: u8 | fields`, with fields encoded as in metadata records.
+//! Every value has exactly one encoding.
 
 mod command;
 mod reply;
@@ -9,14 +10,15 @@ mod tests;
 
 use crate::fields::{DecodeError, Field, Fields};
 
-/// The largest command or reply: a few times what a request that touches 10,000 partitions needs.
+/// The maximum size of an encoded command or reply, in bytes: a few times that of a request for
+/// 10,000 partitions.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 const _: () = assert!(COMMAND_BYTES_MAX <= protocol::native::PAYLOAD_BYTES_MAX);
 
-/// The version in which every kind is written today.
+/// The version in which all kinds are currently written.
 const VERSION: u8 = 0;
 
-/// Gives structs their fields in order.
+/// Implements `Field` for structs by encoding the listed fields in order.
 macro_rules! structs {
     ($($type:ident { $($field:ident),* })*) => {$(
         impl Field for $type {
@@ -32,7 +34,7 @@ macro_rules! structs {
     )*};
 }
 
-/// Gives enums a number for each variant, and the fields behind it.
+/// Implements `Field` for enums as a one-byte tag followed by the variant's fields.
 macro_rules! variants {
     ($type:ident: $($tag:literal $variant:ident $(($($item:ident),*))? $({ $($field:ident),* })?;)*) => {
         impl Field for $type {
@@ -67,7 +69,7 @@ fn encode<T: Field>(value: &T, out: &mut Vec<u8>) {
     value.put(out);
 }
 
-/// Reads one command or reply that fills `bytes` exactly. Kinds are numbered from 1 to `newest`.
+/// Decodes one command or reply that occupies all of `bytes`. Valid kinds are 1 to `newest`.
 fn decode<T: Field>(bytes: &[u8], newest: u8) -> Result<T, DecodeError> {
     if bytes.len() > COMMAND_BYTES_MAX {
         return Err(DecodeError::TooLong(bytes.len()));

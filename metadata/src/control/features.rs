@@ -4,19 +4,20 @@ use std::ops::RangeInclusive;
 
 use protocol::formats::{self, FORMATS};
 
-/// The feature by which a cluster agrees on KIP-848 groups.
+/// The feature that enables KIP-848 consumer groups.
 pub const GROUP_VERSION: &str = "group.version";
 
-/// The feature by which clients learn that each of their transactions has an epoch of its own (KIP-890), at level 2.
+/// The feature whose level 2 makes clients bump the producer epoch with every transaction
+/// (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// The feature by which a cluster agrees on share groups, and from level 2 on on their dead letters.
+/// The feature that enables share groups and, from level 2, their dead-letter queues.
 pub const SHARE_VERSION: &str = "share.version";
 
-/// The feature by which a cluster agrees on groups of Kafka Streams (KIP-1071).
+/// The feature that enables Kafka Streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
 
-/// Every feature that this build knows, by Kafka's name, and its levels; 0 is out of use.
+/// All supported features by their Kafka names, with their level ranges. Level 0 means disabled.
 pub const FEATURES: &[(&str, RangeInclusive<i16>)] = &[
     (FORMATS, formats::FIRST..=formats::NEWEST),
     (GROUP_VERSION, 0..=1),
@@ -28,23 +29,23 @@ pub const FEATURES: &[(&str, RangeInclusive<i16>)] = &[
 /// One feature's new level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeatureUpdate {
-    /// The feature.
+    /// The feature name.
     pub name: String,
-    /// Its new level.
+    /// The new level.
     pub level: i16,
-    /// Which way the level may go.
+    /// The allowed direction of the change.
     pub kind: UpgradeType,
 }
 
-/// Which way a level may go. What is there already is no change, and always allowed.
+/// The allowed direction of a feature level change. Setting the current level is always allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpgradeType {
-    /// A type that this build does not know: refused.
+    /// An unsupported type, which is rejected.
     Unknown,
-    /// Up.
+    /// The level may only be raised.
     Upgrade,
-    /// Down, if nothing is lost by that.
+    /// The level may be lowered if no metadata is lost.
     SafeDowngrade,
-    /// Down in any case.
+    /// The level may be lowered even if metadata is lost.
     UnsafeDowngrade,
 }

@@ -10,37 +10,38 @@ use crate::scram::{ScramCredential, SecretBytes};
 /// A topic to create (CreateTopics).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions, or -1 for the broker's default.
+    /// The partition count, or -1 for the broker's default.
     pub partitions: i32,
-    /// How many replicas of each, or -1 for the broker's default.
+    /// The replication factor, or -1 for the broker's default.
     pub replication_factor: i16,
-    /// Partition and brokers, if the client chooses them itself; both numbers above are -1 then.
+    /// A manual assignment as (partition, brokers) pairs. If set, `partitions` and
+    /// `replication_factor` must be -1.
     pub assignments: Vec<(i32, Vec<i32>)>,
-    /// Its own configs; a null value is refused.
+    /// The topic's config overrides. Null values are rejected.
     pub configs: Vec<(String, Option<String>)>,
 }
 
-/// A topic that was created, or would be.
+/// A topic that was created, or validated for creation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id. If it was only validated, an id that no topic will have.
+    /// The topic id. In validate-only mode, an id that no topic will get.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// The partition count.
     pub partitions: i32,
-    /// How many replicas each of them has.
+    /// The replication factor.
     pub replication_factor: i16,
-    /// What was set on it, as it is kept.
+    /// The topic's config overrides in canonical form.
     pub configs: ConfigMap,
 }
 
-/// A topic to delete (DeleteTopics): exactly one of the two is given.
+/// A topic to delete (DeleteTopics). Exactly one of `name` and `id` must be set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeleteTopic {
-    /// By name.
+    /// The topic name.
     pub name: Option<String>,
-    /// By id; all zeros means that none is given.
+    /// The topic id; all zeros if not set.
     pub id: TopicId,
 }
 
@@ -49,31 +50,31 @@ pub struct DeleteTopic {
 pub struct AddPartitions {
     /// The topic's name.
     pub topic: String,
-    /// How many partitions it shall have then.
+    /// The new total partition count.
     pub count: i32,
-    /// The brokers of each new partition, if the client chooses them itself.
+    /// The replicas of each new partition, for a manual assignment.
     pub assignments: Option<Vec<Vec<i32>>>,
 }
 
-/// What to change on one resource.
+/// The config changes for one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterConfigs {
-    /// Which resource.
+    /// The resource to change.
     pub target: ConfigTarget,
-    /// What to do, in order.
+    /// The operations, applied in order.
     pub operations: Vec<ConfigOperation>,
-    /// Whether everything that is not named loses its value, as in AlterConfigs.
+    /// Whether configs that are not listed are reset, as in AlterConfigs.
     pub replace: bool,
 }
 
-/// A resource as the client names it. An empty broker name means all brokers.
+/// A config resource as named in a request. An empty broker name means the cluster-wide default.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigTarget {
-    /// Resource type 2.
+    /// A topic (resource type 2).
     Topic(String),
-    /// Resource type 4.
+    /// A broker (resource type 4).
     Broker(String),
-    /// Resource type 32.
+    /// A group (resource type 32).
     Group(String),
     /// Any other type, by its number and name.
     Other(i8, String),
@@ -82,29 +83,29 @@ pub enum ConfigTarget {
 /// One change of one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigOperation {
-    /// The config.
+    /// The config name.
     pub key: String,
-    /// What to do.
+    /// The subcommand to run.
     pub kind: OperationKind,
-    /// With what; ignored by [`OperationKind::Delete`].
+    /// The operand; ignored by [`OperationKind::Delete`].
     pub value: Option<String>,
 }
 
-/// What to do with a config.
+/// An IncrementalAlterConfigs operation type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperationKind {
-    /// Give it this value.
+    /// Set the value.
     Set,
-    /// Take its value away.
+    /// Remove the override.
     Delete,
-    /// Add items to its list.
+    /// Add items to a list value.
     Append,
-    /// Take items from its list.
+    /// Remove items from a list value.
     Subtract,
 }
 
 impl OperationKind {
-    /// The operation of this number in IncrementalAlterConfigs.
+    /// Returns the operation for an IncrementalAlterConfigs code, or `None` if the code is unknown.
     pub const fn new(code: i8) -> Option<Self> {
         match code {
             0 => Some(Self::Set),
@@ -126,98 +127,100 @@ impl OperationKind {
     }
 }
 
-/// What a broker says when it starts.
+/// A starting broker's registration request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
-    /// The broker. Its epoch is that of its last registration, as its directory remembers it, or 0; what it has from now on
-    /// is the controller's to say, as is its state.
+    /// The broker's details. `epoch` is the last broker epoch stored in its log directory, or 0.
+    /// The controller assigns the new epoch and state.
     pub broker: BrokerRecord,
-    /// What it no longer has of what it had when it last ran.
+    /// The data that the broker has lost since it last ran.
     pub lost: Lost,
 }
 
-/// Which logs of a broker miss records that were on its disk.
+/// Which of a broker's logs have lost records that were on its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lost {
-    /// None.
+    /// No records were lost.
     Nothing,
-    /// All of them, or nobody can say which.
+    /// All logs are affected, or it is unknown which ones are.
     Everything,
-    /// These.
+    /// The logs of these partitions are affected.
     Logs(Vec<TopicPartition>),
 }
 
-/// What a leader asks for its partitions.
+/// A leader's request to change the ISRs of its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterInSync {
-    /// The leader.
+    /// The leader's broker id.
     pub broker: BrokerId,
-    /// Its registration.
+    /// The leader's broker epoch.
     pub broker_epoch: i64,
-    /// The partitions.
+    /// The change for each partition.
     pub changes: Vec<InSyncChange>,
 }
 
-/// An in-sync set that a leader asks for.
+/// The proposed ISR for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InSyncChange {
-    /// Of which partition.
+    /// The partition.
     pub partition: TopicPartition,
-    /// The epoch in which the leader leads.
+    /// The leader's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition's epoch that the leader knows.
+    /// The partition epoch on which the change is based.
     pub partition_epoch: i32,
-    /// The members with their registrations; -1 where the leader does not know it.
+    /// The proposed ISR members with their broker epochs; -1 if the leader does not have the epoch.
     pub in_sync: Vec<(BrokerId, i64)>,
 }
 
-/// What counts for a partition now.
+/// A partition's leader and ISR after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InSyncState {
-    /// Who leads, if anybody.
+    /// The leader, if any.
     pub leader: Option<BrokerId>,
-    /// Since which epoch.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The in-sync set.
+    /// The ISR.
     pub in_sync: Vec<BrokerId>,
-    /// The epoch with which the next change must come.
+    /// The partition epoch on which the next change must be based.
     pub partition_epoch: i32,
 }
 
-/// Who may win an election.
+/// The type of a leader election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica, if it is in sync.
+    /// Elects the first replica, if it is in sync.
     Preferred,
-    /// Any replica that lives, if nobody leads: committed records that it lacks are lost.
+    /// Elects any live replica of a leaderless partition. Committed records that it lacks are lost.
     Unclean,
 }
 
-/// Who is to hold a partition.
+/// The reassignment of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reassignment {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicPartition,
-    /// Its new replicas, the preferred leader first; `None` cancels the reassignment under way.
+    /// The target replicas, preferred leader first; `None` cancels the ongoing reassignment.
     pub target: Option<Vec<BrokerId>>,
 }
 
-/// What changes for one of those whom quotas are for.
+/// The quota changes for one entity.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AlterQuotas {
-    /// What they are known by: pairs of a kind, such as `user`, and a name; no name is the default.
+    /// The entity's components as (type, name) pairs, with types such as `user`. A `None` name is
+    /// the default entity.
     pub entity: Vec<(String, Option<String>)>,
-    /// Names of quotas, and their values; none takes a quota away.
+    /// The (quota key, value) pairs. A `None` value removes the quota.
     pub changes: Vec<(String, Option<Amount>)>,
 }
 
-/// Credentials that go, and those that come or change.
+/// SCRAM credentials to delete, create or update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterScram {
-    /// Users who lose a credential; the number is the mechanism's.
+    /// The (user, mechanism code) pairs to delete.
     pub deletions: Vec<(String, i8)>,
-    /// Users who get one.
+    /// The (user, mechanism code, credential) triples to create or update.
     pub upsertions: Vec<(String, i8, ScramCredential)>,
-    /// Random bytes, from which salts of users that do not exist are made from now on if the cluster has none yet.
+    /// Random bytes from which fake salts for unknown users are derived. Used only if the cluster
+    /// has no such key yet.
     pub decoy_key: SecretBytes,
 }

@@ -1,4 +1,4 @@
-//! One record more: how it changes the image, and when it cannot.
+//! Applies metadata records to an image, validating each one.
 
 use std::rc::Rc;
 
@@ -6,31 +6,31 @@ use protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 
 use super::{BrokerRecord, ConfigMap, Image, Partition, PartitionRecord, Record, Resource, Topic};
 
-/// A record that cannot follow what the image already says.
+/// A record that is inconsistent with the image.
 ///
-/// Such a log is damaged or was written by a faulty program; there is no way to go on from it.
+/// The metadata log is corrupt or was written by a faulty release; the error is not recoverable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("metadata record {version} cannot be applied: {reason}")]
 pub struct ApplyError {
-    /// Where the record stands in the metadata log.
+    /// The record's offset in the metadata log.
     pub version: Offset,
-    /// What is wrong with it.
+    /// Why the record could not be applied.
     pub reason: ApplyReason,
 }
 
-/// What is wrong with a record in its place.
+/// Why a record is inconsistent with the image.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyReason {
-    /// A topic id is created twice, or is the placeholder.
-    #[error("topic id {0} is taken or void")]
+    /// The topic id already exists or is zero.
+    #[error("topic id {0} already exists or is zero")]
     TopicIdTaken(TopicId),
-    /// Two topics would have one name.
+    /// The topic name already exists.
     #[error("topic name {0:?} is taken")]
     TopicNameTaken(String),
-    /// The topic meant does not exist.
+    /// The topic does not exist.
     #[error("topic {0} does not exist")]
     UnknownTopic(TopicId),
-    /// A partition that would leave a gap before it.
+    /// The partition index would leave a gap.
     #[error("partition {index} of topic {topic} cannot follow {count} partitions")]
     PartitionGap {
         /// The topic.
@@ -40,50 +40,56 @@ pub enum ApplyReason {
         /// How many partitions the topic has.
         count: usize,
     },
-    /// An epoch that does not rise, so that a fenced leader could come back.
-    #[error("partition {index} of topic {topic} would have an epoch that does not rise")]
+    /// The record's epochs did not increase, which could let a fenced leader return.
+    #[error("partition {index} of topic {topic} has a stale epoch")]
     StaleEpoch {
         /// The topic.
         topic: TopicId,
         /// The partition.
         index: PartitionIndex,
     },
-    /// Replicas are none, named twice, or do not include the leader and the in-sync set.
-    #[error("partition {index} of topic {topic} has replicas that contradict each other")]
+    /// The replica list is empty, has duplicates, or does not include the leader and the ISR.
+    #[error("partition {index} of topic {topic} has inconsistent replica lists")]
     InvalidReplicas {
         /// The topic.
         topic: TopicId,
         /// The partition.
         index: PartitionIndex,
     },
-    /// The broker meant has not registered.
+    /// The broker is not registered.
     #[error("broker {0} is not registered")]
     UnknownBroker(BrokerId),
-    /// A registration that is older than the one it would replace.
-    #[error("broker {0} would have an epoch that goes back")]
+    /// The registration's broker epoch is older than the current one.
+    #[error("broker {0} has a stale broker epoch")]
     StaleBrokerEpoch(BrokerId),
-    /// The user meant has no such credential.
+    /// The user has no credential for the mechanism.
     #[error("user {0:?} has no credential for this mechanism")]
     UnknownCredential(String),
-    /// Producer ids would be handed out twice.
+    /// Producer ids would be allocated twice.
     #[error("producer ids would go back from {from} to {to}")]
     ProducerIdsGoBack {
-        /// The first id that is free.
+        /// The image's first unallocated id.
         from: i64,
-        /// What the record says is the first free id.
+        /// The record's first unallocated id.
         to: i64,
     },
 }
 
 impl Image {
-    /// Takes in the next record of the log. On an error the image is unchanged.
+    /// Applies the next record of the log.
+    ///
+    /// # Errors
+    /// Fails if the record is inconsistent with the image, which is then unchanged.
     pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
         self.change(record).map_err(|reason| ApplyError { version: self.version, reason })?;
         self.version = self.version.plus(1);
         Ok(())
     }
 
-    /// Takes in the next records of the log, stopping at the first that cannot be applied.
+    /// Applies the next records of the log.
+    ///
+    /// # Errors
+    /// Stops at the first record that is inconsistent with the image.
     pub fn apply_all<'a>(
         &mut self,
         records: impl IntoIterator<Item = &'a Record>,
@@ -244,7 +250,8 @@ impl Image {
     }
 }
 
-/// At least one replica, none twice; every other list and the leader are among them.
+/// Checks that there is at least one replica, no list has duplicates, and the leader and all other
+/// lists are subsets of the replicas.
 fn replicas_agree(record: &PartitionRecord) -> bool {
     let distinct = |list: &[BrokerId]| {
         list.iter().enumerate().all(|(place, broker)| !list[..place].contains(broker))

@@ -1,4 +1,4 @@
-//! What differs between two images, as far as a broker has to act on it.
+//! The differences between two images that a broker must act on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -8,23 +8,24 @@ use protocol::{BrokerId, TopicId, TopicPartition};
 use super::{ApplyError, Broker, Image, Record, Resource, Topic};
 use crate::record::BrokerState;
 
-/// Everything that may not be what it was: a little too much does no harm.
+/// A conservative summary of changes: it may include items that did not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Topics that are gone, as they were.
+    /// The deleted topics, in their last state.
     pub deleted: Vec<Rc<Topic>>,
-    /// Partitions that are new, or that are held or led by others.
+    /// Partitions that are new or whose replicas, leader or ISR changed.
     pub partitions: BTreeSet<TopicPartition>,
     /// Topics whose own configs have changed.
     pub configs: BTreeSet<TopicId>,
-    /// Configs of brokers have changed, which topics inherit.
+    /// Whether broker configs, which topics inherit, have changed.
     pub broker_configs: bool,
-    /// Brokers that are fenced now, and what they were before: those that were leaving have stopped, others fell silent.
+    /// Newly fenced brokers with their previous state: `Leaving` after a controlled shutdown,
+    /// otherwise they missed heartbeats.
     pub fenced: BTreeMap<BrokerId, BrokerState>,
 }
 
 impl Changes {
-    /// Compares two images, whatever lies between them.
+    /// Compares two images, which may be any number of records apart.
     pub fn between(before: &Image, after: &Image) -> Self {
         let mut changes = Self::default();
         let is_gone = |topic: &&Rc<Topic>| after.topic(topic.id).is_none();
@@ -47,7 +48,7 @@ impl Changes {
         changes
     }
 
-    /// Notes what `record` is about to change in `image`.
+    /// Records the changes that `record` will make to `image`.
     fn note(&mut self, image: &Image, record: &Record) {
         match record {
             Record::Partition(it) => {
@@ -87,8 +88,10 @@ impl Changes {
 }
 
 impl Image {
-    /// Takes in the next records of the log and says what they change, without looking at anything else. After an error
-    /// the image has those before the one that cannot be applied.
+    /// Applies the next records and returns their changes, without comparing whole images.
+    ///
+    /// # Errors
+    /// Fails at the first inconsistent record; the earlier records remain applied.
     pub fn advance(&mut self, records: &[Record]) -> Result<Changes, ApplyError> {
         let mut changes = Changes::default();
         for record in records {

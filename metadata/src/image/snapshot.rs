@@ -1,11 +1,12 @@
-//! An image written as the fewest records that build it again.
+//! Converts an image to and from a minimal list of records.
 
 use super::{ApplyError, Image, Offset, Record, Resource};
 
 impl Image {
-    /// The records that build this image from nothing, in an order that is always the same.
+    /// Returns the records that rebuild this image, in a deterministic order.
     ///
-    /// They do not carry the [`version`](Self::version): whoever keeps a snapshot keeps that beside it.
+    /// The records do not include the [`version`](Self::version); the caller must store it
+    /// separately.
     pub fn snapshot(&self) -> Vec<Record> {
         let mut records = Vec::with_capacity(self.topics.len() + self.partitions);
         for (name, level) in self.features() {
@@ -45,7 +46,10 @@ impl Image {
         records
     }
 
-    /// Builds the image that [`snapshot`](Self::snapshot) wrote, standing at `version` of the log.
+    /// Rebuilds an image at `version` from the records of [`snapshot`](Self::snapshot).
+    ///
+    /// # Errors
+    /// Fails if the records are inconsistent.
     pub fn restore<'a>(
         version: Offset,
         records: impl IntoIterator<Item = &'a Record>,

@@ -1,22 +1,22 @@
-//! A sorted map that is cheap to clone and cheap to change afterwards.
+//! A sorted copy-on-write map that is cheap to clone and to modify afterwards.
 //!
-//! Entries lie in chunks, and the chunks are shared between clones until one of them writes. A clone copies one
-//! pointer; the first change after it copies the list of chunks and the one chunk it touches.
+//! Entries are stored in chunks that clones share. Cloning copies one pointer; the first
+//! modification then copies the chunk list and the affected chunk.
 
 use std::borrow::Borrow;
 use std::ops::Bound;
 use std::rc::Rc;
 
-/// A chunk that has grown past this is cut in two.
+/// A chunk with more entries than this is split in two.
 const CHUNK_ENTRIES_MAX: usize = 128;
 
-/// Entries that clones share until one of them writes.
+/// A run of entries, shared between clones until one of them modifies it.
 type Chunk<K, V> = Rc<Vec<(K, V)>>;
 
 /// Keys in ascending order, each with its value.
 #[derive(Debug, Clone)]
 pub(crate) struct SortedMap<K, V> {
-    /// No chunk is empty, and every key of one is below every key of the next.
+    /// Invariant: chunks are non-empty and sorted by key, with no overlap.
     chunks: Rc<Vec<Chunk<K, V>>>,
     len: usize,
 }
@@ -52,7 +52,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
         Rc::make_mut(chunk).get_mut(at).map(|(_, value)| value)
     }
 
-    /// Puts `value` under `key` and gives back what stood there.
+    /// Inserts `value` and returns the previous value for `key`, if any.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let place = self.chunk_of(&key);
         let chunks = Rc::make_mut(&mut self.chunks);
@@ -122,7 +122,8 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             .map(|(key, value)| (key, value))
     }
 
-    /// The chunk that holds `key` if any does: the last one that does not begin after it, or the first.
+    /// Returns the index of the chunk for `key`: the last chunk that starts at or before it, or
+    /// else the first chunk.
     fn chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> Option<usize>
     where
         K: Borrow<Q>,
@@ -138,7 +139,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for SortedMap<K, V> {
-    /// Equal if the entries are, however they are cut into chunks.
+    /// Compares entries, ignoring chunk boundaries.
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }

@@ -1,4 +1,4 @@
-//! An image is a function of the records alone, and a snapshot builds it again.
+//! Tests that an image depends only on its records and can be rebuilt from a snapshot.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::record::tests::any_record;
 use crate::record::{BrokerState, Endpoint};
 
-/// Those of `candidates` that can follow each other, and the image they build.
+/// Applies `candidates` in order. Returns those that were accepted and the resulting image.
 fn legal(candidates: &[Record]) -> (Vec<Record>, Image) {
     let mut image = Image::new();
     let mut log = Vec::new();
@@ -14,7 +14,7 @@ fn legal(candidates: &[Record]) -> (Vec<Record>, Image) {
         let before = image.clone();
         match image.apply(record) {
             Ok(()) => log.push(record.clone()),
-            Err(_) => assert_eq!(image, before, "a refused record left a trace: {record:?}"),
+            Err(_) => assert_eq!(image, before, "a rejected record changed the image: {record:?}"),
         }
     }
     (log, image)
@@ -61,13 +61,13 @@ proptest! {
         prop_assert_eq!(&image, &after);
         prop_assert!(between.partitions.is_subset(&noted.partitions), "{between:?} {noted:?}");
         prop_assert!(!between.broker_configs || noted.broker_configs);
-        // One that was removed and came back begins anew.
+        // A broker that was removed and registered again starts with a fresh state.
         let was_removed = |id: BrokerId| news.contains(&Record::BrokerRemoved { broker: id });
         let mut fenced = between.fenced.keys();
         prop_assert!(fenced.all(|id| noted.fenced.contains_key(id) || was_removed(*id)), "{between:?} {noted:?}");
         let is_gone = |id: TopicId| noted.deleted.iter().any(|topic| topic.id == id);
         prop_assert!(between.deleted.iter().all(|topic| is_gone(topic.id)), "{between:?} {noted:?}");
-        // Here ids are used again.
+        // This test reuses topic ids.
         let mut configs = between.configs.iter();
         prop_assert!(configs.all(|id| noted.configs.contains(id) || is_gone(*id)), "{between:?} {noted:?}");
         let nothing = Changes::between(&image, &after);
@@ -217,7 +217,7 @@ fn features_and_brokers_are_kept() {
     assert_eq!(image.feature("metadata.version"), Some(30));
     assert_eq!(image.broker(broker(1)), Some(&record));
     image.apply(&feature(0)).unwrap();
-    // That it is out of use is kept: no broker takes it into use again when it starts.
+    // Level 0 is stored, so that no starting broker re-enables the feature.
     assert_eq!(image.feature("metadata.version"), Some(0));
     assert_eq!(Image::restore(image.version(), &image.snapshot()), Ok(image.clone()));
 
@@ -259,7 +259,8 @@ fn ten_thousand_partitions_take_a_few_megabytes() {
     let image = image(&log);
     assert_eq!(image.partition_count(), 10_000);
     let topic = size_of::<Topic>() + 2 * size_of::<usize>();
-    // Two boxed lists of at most two brokers, an entry in each map, the name once, with its counts.
+    // Two boxed lists of at most two brokers, one entry in each map, and the name with its
+    // reference counts.
     let per_topic = topic + size_of::<Partition>() + 2 * 16 + 24 + 32 + 32 + 16;
     assert!(per_topic * 10_000 < 5 << 20, "{per_topic} bytes for each topic of one partition");
     let snapshot: usize = image.snapshot().iter().map(|record| record.to_bytes().len()).sum();

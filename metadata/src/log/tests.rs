@@ -1,4 +1,4 @@
-//! What goes into a batch comes out again, and nothing else does.
+//! Tests that metadata records round-trip through batches and that other batches are rejected.
 
 use proptest::prelude::*;
 use protocol::TopicId;

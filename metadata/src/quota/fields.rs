@@ -1,4 +1,4 @@
-//! Quotas in bytes, as they lie in the metadata log and travel to the controller.
+//! The binary encoding of quotas in the metadata log and in controller commands.
 
 use super::{Amount, Entity, Named, QuotaKey};
 use crate::fields::{DecodeError, Field, Fields};

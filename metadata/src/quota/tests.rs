@@ -1,4 +1,4 @@
-//! The figure that counts is the first in Kafka's order, and a default gives each as much for itself.
+//! Tests that quota precedence matches Kafka and that default quotas apply to each name separately.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -23,7 +23,7 @@ pub(crate) fn any_key() -> BoxedStrategy<QuotaKey> {
 fn the_most_exact_figure_counts() {
     let exactly = |name: &str| Some(Named::Exactly(name.to_owned()));
     let default = || Some(Named::Default);
-    // As measured on Kafka: all eight were set, and the strongest was removed one by one.
+    // Observed on Kafka by setting all eight quotas and removing the effective one each time.
     let order = [
         (exactly("alice"), exactly("app")),
         (exactly("alice"), default()),
@@ -44,7 +44,7 @@ fn the_most_exact_figure_counts() {
         let (sharing, amount) = quotas.for_client(key, "alice", "app").unwrap();
         assert_eq!(amount.get(), f64::from(place));
         assert_eq!(sharing.user.is_some(), entity.user.is_some());
-        assert_ne!(sharing.user, default(), "each user has a share of his own");
+        assert_ne!(sharing.user, default(), "each user has a separate quota");
         quotas.set(entity, key, None);
     }
     assert_eq!(quotas, Quotas::default());

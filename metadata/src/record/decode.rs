@@ -1,4 +1,4 @@
-//! A record's bytes, read: every length is compared with the bytes left before anything is reserved.
+//! Decodes metadata records. Each length is checked against the remaining input before allocating.
 
 use protocol::{BrokerId, TopicId};
 
@@ -16,7 +16,11 @@ use super::{
 use crate::fields::Fields;
 
 impl Record {
-    /// Reads one record that fills `bytes` exactly.
+    /// Decodes one record that occupies all of `bytes`.
+    ///
+    /// # Errors
+    /// Fails if the input is too long, truncated, malformed, has trailing bytes, or has an unknown
+    /// kind or version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > RECORD_BYTES_MAX {
             return Err(DecodeError::TooLong(bytes.len()));
@@ -142,7 +146,7 @@ fn broker(fields: &mut Fields<'_>, version: u8) -> Result<BrokerRecord, DecodeEr
     Ok(record)
 }
 
-/// One record, one form: a version that was not needed is refused.
+/// Rejects a version higher than needed, so that each record has one encoding.
 fn check_version(version: u8, needed: u8) -> Result<(), DecodeError> {
     if version == needed { Ok(()) } else { Err(DecodeError::Invalid("version")) }
 }

@@ -1,4 +1,4 @@
-//! A record's bytes, written.
+//! Encodes metadata records.
 
 use protocol::BrokerId;
 
@@ -29,13 +29,13 @@ pub(super) const RESOURCE_BROKER_DEFAULT: u8 = 3;
 pub(super) const RESOURCE_GROUP: u8 = 4;
 pub(super) const RESOURCE_CLIENT_METRICS: u8 = 5;
 
-/// The version in which a kind is written if it has no other, or if nothing that a later one brought is needed.
+/// The base version, used unless a record needs a field from a later one.
 pub(super) const FIRST: u8 = 0;
-/// Partitions and brokers of clusters: eligible replicas and reassignments, broker epochs and states.
+/// Adds eligible replicas and reassignments to partitions, and epochs and states to brokers.
 pub(super) const CLUSTERED: u8 = 1;
-/// Brokers whose directories remember their registrations.
+/// Adds the last unfenced epoch (`served`) to brokers.
 pub(super) const REMEMBERED: u8 = 2;
-/// Stands for "no leader".
+/// The encoded value for "no leader".
 pub(super) const NO_BROKER: i32 = -1;
 
 impl Record {
@@ -114,7 +114,7 @@ impl Record {
         }
     }
 
-    /// The record's bytes in a vector of their own.
+    /// Returns the encoded record as a new vector.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         self.encode(&mut out);
@@ -123,7 +123,7 @@ impl Record {
 }
 
 impl PartitionRecord {
-    /// The first version that can say all of it.
+    /// Returns the lowest version that can represent this record.
     pub(super) fn version(&self) -> u8 {
         let plain = self.eligible.is_empty() && self.target.is_empty() && self.adding.is_empty();
         if plain { FIRST } else { CLUSTERED }
@@ -131,7 +131,7 @@ impl PartitionRecord {
 }
 
 impl BrokerRecord {
-    /// The first version that can say all of it.
+    /// Returns the lowest version that can represent this record.
     pub(super) fn version(&self) -> u8 {
         let alone = self.epoch == 0 && self.state == BrokerState::default();
         match (self.served, alone) {

@@ -1,4 +1,4 @@
-//! Records survive their bytes, the bytes are fixed, and foreign bytes are refused in words.
+//! Tests that metadata records round-trip, keep a stable encoding, and reject invalid input.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::acl::tests::any_acl;
 use crate::quota::tests::{any_entity, any_key};
 
-/// Any record that has a legal form, whether or not it makes sense in a log.
+/// Generates any encodable record, whether or not it could be applied to an image.
 pub(crate) fn any_record() -> BoxedStrategy<Record> {
     let name = "[a-z._-]{0,8}";
     prop_oneof![
@@ -65,7 +65,7 @@ pub(crate) fn broker() -> BoxedStrategy<BrokerId> {
 
 fn partition() -> BoxedStrategy<PartitionRecord> {
     let brokers = |most: usize| prop::collection::vec(broker(), 0..most);
-    // Mostly none, as outside of reassignments.
+    // Usually empty, as when no reassignment is in progress.
     let few = move || prop_oneof![3 => Just(Vec::new()), 1 => brokers(3)];
     let sets = (brokers(4), brokers(4), few(), few(), few());
     let epochs = (0..4i32, 0..5i32);
@@ -184,7 +184,7 @@ fn what_a_newer_program_wrote_is_refused_and_named() {
     assert!(newer.to_string().contains("version 1"));
 }
 
-/// What a single broker wrote before there were clusters, and writes still.
+/// Version 0 is what a standalone broker wrote before cluster support, and still writes.
 #[test]
 fn a_record_without_cluster_fields_keeps_the_bytes_of_the_first_version() {
     let id = |id| BrokerId::new(id).unwrap();
@@ -223,7 +223,7 @@ fn a_record_without_cluster_fields_keeps_the_bytes_of_the_first_version() {
         [(Record::Partition(partition), first, 12), (Record::BrokerRegistered(broker), second, 9)];
     for (record, bytes, added) in cases {
         assert_eq!(record.to_bytes(), bytes);
-        // The same record in the later form would be a second form of it.
+        // The same record in a higher version is rejected, because it would be a second encoding.
         let mut later = [&bytes[..], &vec![0; added]].concat();
         later[1] = 1;
         if later[0] == 6 {
@@ -238,7 +238,7 @@ fn a_record_without_cluster_fields_keeps_the_bytes_of_the_first_version() {
 
 #[test]
 fn counts_are_compared_with_what_follows() {
-    // A broker record that announces two thousand million endpoints.
+    // A broker record that declares about two billion endpoints.
     let mut bytes = vec![6, 0, 0, 0, 0, 1];
     bytes.extend([1; 16]);
     bytes.extend([0x7f, 0xff, 0xff, 0xff]);

@@ -1,4 +1,4 @@
-//! A whole snapshot is found wherever the log begins and ends; half of one never is.
+//! Tests that only complete snapshots are found, wherever the log starts and ends.
 
 use protocol::batch::{RawBatch, stamp};
 use protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
@@ -31,7 +31,7 @@ fn image(topics: u128) -> Image {
     image
 }
 
-/// Batches with the offsets that a log gives them.
+/// A list of batches with offsets assigned as in a log.
 struct SnapshotLog {
     batches: Vec<Vec<u8>>,
     end: Offset,
@@ -64,7 +64,7 @@ fn the_newest_whole_snapshot_is_found_at_every_length_of_the_log() {
     let start = log.end;
     log.add(&large);
     let count = log.batches.len();
-    assert!(count > 4, "the large one is several batches");
+    assert!(count > 4, "the large snapshot spans several batches");
     assert_eq!(read(&log.batches[..0]), None);
     assert_eq!(read(&log.batches[..1]).unwrap().version, Offset::ZERO);
     for length in 2..count {
@@ -73,9 +73,9 @@ fn the_newest_whole_snapshot_is_found_at_every_length_of_the_log() {
     let newest = read(&log.batches).unwrap();
     assert_eq!((newest.version, newest.start), (large.version(), start));
     assert_eq!(Image::restore(newest.version, &newest.records).unwrap(), large);
-    // Trimmed in the middle of an older one, it is found all the same.
+    // Trimming older snapshots does not affect the latest one.
     assert_eq!(read(&log.batches[1..]).unwrap(), newest);
-    assert_eq!(read(&log.batches[3..]), None, "its begin is gone");
+    assert_eq!(read(&log.batches[3..]), None, "the begin marker was trimmed");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_snapshot_that_lost_a_batch_does_not_count() {
     for lost in 1..log.batches.len() {
         let mut left = log.batches.clone();
         left.remove(lost);
-        assert_eq!(read(&left).unwrap().version, old.version(), "batch {lost}, not told");
+        assert_eq!(read(&left).unwrap().version, old.version(), "batch {lost} missing, gap not reported");
         let mut reader = SnapshotReader::default();
         for (at, batch) in log.batches.iter().enumerate() {
             if at == lost {
@@ -96,7 +96,7 @@ fn a_snapshot_that_lost_a_batch_does_not_count() {
             }
             reader.take(&RawBatch(batch).check().unwrap()).unwrap();
         }
-        assert_eq!(reader.newest().unwrap().version, old.version(), "batch {lost}, told");
+        assert_eq!(reader.newest().unwrap().version, old.version(), "batch {lost} missing, gap reported");
     }
 }
 
@@ -105,7 +105,7 @@ fn one_that_was_cut_short_and_begun_anew_counts_once() {
     let whole = image(3_000);
     let mut log = SnapshotLog { batches: Vec::new(), end: Offset::ZERO };
     log.add(&whole);
-    // A crash in the middle of the first; the second holds the same version.
+    // Simulate a crash during the first snapshot; the second has the same version.
     log.batches.truncate(2);
     log.add(&whole);
     let newest = read(&log.batches).unwrap();
@@ -124,7 +124,7 @@ fn what_no_controller_writes_is_an_error() {
     assert_eq!(take(Some(BEGIN), Some(&[0; 11])), Err(ReadError::Foreign));
     assert_eq!(take(Some(BEGIN), Some(&[0xff; 12])), Err(ReadError::Foreign));
     assert_eq!(take(None, None), Err(ReadError::Foreign));
-    assert_eq!(take(None, Some(&[200, 0])), Ok(()), "outside of a snapshot nothing is read");
+    assert_eq!(take(None, Some(&[200, 0])), Ok(()), "records outside a snapshot are skipped");
     assert_eq!(take(Some(BEGIN), Some(&[0; 12])), Ok(()));
     assert!(matches!(take(None, Some(&[200, 0])), Err(ReadError::Record { .. })));
 }

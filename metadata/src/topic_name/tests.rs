@@ -1,4 +1,4 @@
-//! The names that Kafka takes and refuses.
+//! Tests that topic name validation matches Kafka.
 
 use super::*;
 

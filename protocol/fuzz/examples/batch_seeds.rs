@@ -25,14 +25,16 @@ fn main() -> std::io::Result<()> {
         let mut bytes = vec![0];
         batch.build(&mut bytes).expect("a batch");
         fs::write(root.join("batch").join(codec.name()), &bytes)?;
-        // Mode, limit and place of change, then the stream; and once the plain records.
+        // The `decompress` target reads mode, limit and mutation position, then the data. Write one
+        // seed with the compressed stream and one with uncompressed data.
         let choice = (codec.id() as u8) << 2;
         let stream = [&[choice, 19, 0, 0, 0], &bytes[1 + HEADER_BYTES..]].concat();
         fs::write(root.join("decompress").join(codec.name()), stream)?;
         let plain = [&[choice | 3, 19, 9, 0, 1], &[b'y'; 300][..]].concat();
         fs::write(root.join("decompress").join(format!("{}_plain", codec.name())), plain)?;
     }
-    // Mode 1: built by the target. Two changes, a producer, some records.
+    // Mode 1: the target builds the batch from this script (two mutations, a producer, some
+    // records).
     let script: Vec<u8> = (0..120).map(|at: u8| at.wrapping_mul(37) | 1).collect();
     fs::write(root.join("batch").join("script"), script)?;
     // Two messages without checksums, which the target computes before it wraps them.

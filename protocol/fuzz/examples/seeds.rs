@@ -1,5 +1,5 @@
-//! Writes the seeds of the Kafka targets: each message with every field set, in its oldest, first flexible and newest
-//! version. Run it with `ci/fuzz --seeds` after a change of the messages.
+//! Writes the seed corpus for the Kafka fuzz targets: each message with every field set, in its
+//! oldest, first flexible and newest version. Run `ci/fuzz --seeds` after changing a message.
 
 use protocol::kafka::{AnyRequest, AnyResponse, Api, RequestHeader};
 use protocol::sample::Sampler;

@@ -1,5 +1,5 @@
-//! Rules that say who may do what, with any names: what they come to is what a search through all of them finds, and a filter
-//! finds what it is meant to.
+//! Fuzzes ACLs with arbitrary resource names. The authorization result must match a linear search
+//! over all ACLs, and filters must match the expected ACLs.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -15,7 +15,7 @@ fn one<T: Copy>(of: &[T], by: u8) -> T {
     of[usize::from(by) % of.len()]
 }
 
-/// A line: two bytes that choose, and a name.
+/// Parses an ACL from one input line: two selector bytes followed by the resource name.
 fn rule(line: &[u8]) -> Option<Acl> {
     let (&[kind, who], name) = line.split_first_chunk()?;
     Some(Acl {
@@ -31,7 +31,7 @@ fn rule(line: &[u8]) -> Option<Acl> {
     })
 }
 
-/// Whether a rule says anything about this, found out in the plainest way.
+/// Reference implementation: whether `acl` applies to the test subject and `operation`.
 fn is_about(acl: &Acl, operation: Operation) -> bool {
     let entry = &acl.entry;
     let implied = entry.permission == Permission::Allow && entry.operation.implies(operation);
@@ -65,7 +65,7 @@ fuzz_target!(|input: &[u8]| {
     }
     let _any = acls.allow_any(SUBJECT, operation, resource);
 
-    let pattern = PatternFilter::new((mode % 4 + 1) as i8).expect("1 to 4 are all there are");
+    let pattern = PatternFilter::new((mode % 4 + 1) as i8).expect("pattern types 1 to 4 are valid");
     let filter = AclFilter { resource: Some(resource), pattern, name: Some(name.into()), ..AclFilter::default() };
     let found: Vec<Acl> = acls.matching(&filter).collect();
     if pattern == PatternFilter::Match {

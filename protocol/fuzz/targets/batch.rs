@@ -1,5 +1,6 @@
-//! Record batches: built from the input, changed somewhere, half the time with a true checksum again. What is accepted
-//! reads cleanly, says the same to the walk and to the records, and stays so when it is stamped.
+//! Fuzzes record batches. A batch is built from the input and mutated; half of the time its
+//! checksum is then recomputed. An accepted batch must decode cleanly, give the same result from
+//! `walk` as from its records, and stay valid after offset assignment.
 #![no_main]
 
 use fuzz::{bounded, unpack};
@@ -13,7 +14,7 @@ use protocol::{
     CheckedBatch, Compression, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RawBatch,
 };
 
-/// Takes small numbers and runs of bytes off the input.
+/// Reads small integers and byte strings from the fuzz input.
 struct Script<'a>(&'a [u8]);
 
 impl<'a> Script<'a> {
@@ -44,7 +45,7 @@ fn build(script: &mut Script<'_>) -> Vec<u8> {
     let shape = script.byte();
     let codec = Compression::ALL[usize::from(shape & 7) % Compression::ALL.len()];
     let mut batch = BatchBuilder::new(codec);
-    // Two levels of gzip: the first writes other blocks than the default, and costs less.
+    // Use two gzip levels: level 1 emits different block types than the default and is faster.
     if codec == Compression::Gzip && shape >> 6 != 0 {
         batch.set_level(1);
     }
@@ -69,7 +70,7 @@ fn build(script: &mut Script<'_>) -> Vec<u8> {
     bytes
 }
 
-/// What the walk must say, from the records.
+/// Computes the expected result of `walk` from the decoded records.
 fn expected(batch: &CheckedBatch<'_>, section: &[u8]) -> Option<Walk> {
     let read =
         bounded(section, 0, |it| Records::new(batch.header(), it).filter(Result::is_ok).count());
@@ -124,11 +125,11 @@ fn examine(bytes: &[u8]) {
     let (base, epoch) = (Offset::new(1 << 33).expect("positive"), LeaderEpoch::ZERO);
     let mut placed = vec![0; bytes.len()];
     batch.copy_assigned(base, epoch, &mut placed);
-    let stored = RawBatch(&placed).check().expect("stamping keeps a batch whole");
+    let stored = RawBatch(&placed).check().expect("offset assignment keeps the batch valid");
     assert_eq!((stored.base_offset(), stored.record_count()), (base, batch.record_count()));
     assert_eq!(stored.walk_decompressed(&section).ok(), walk);
     batch.copy_restamped(base, epoch, Restamp::LogAppendTime(7), &mut placed);
-    let stored = RawBatch(&placed).check().expect("restamping renews the checksum");
+    let stored = RawBatch(&placed).check().expect("restamping recomputes the checksum");
     assert!(stored.is_log_append_time() && stored.max_timestamp() == 7);
     assert_eq!(stored.walk_decompressed(&section).is_ok(), walk.is_some());
 }
@@ -144,7 +145,8 @@ fuzz_target!(|input: &[u8]| {
     let mut script = Script(input);
     let mode = script.byte();
     if mode & 1 == 0 {
-        // The input is the batch; its length and, half the time, its checksum are made true.
+        // Use the input as the batch, with a corrected length and, half of the time, a corrected
+        // checksum.
         let mut bytes = script.0.to_vec();
         if bytes.len() >= HEADER_BYTES && mode & 2 == 0 {
             let length = (bytes.len() - 12) as i32;
@@ -160,7 +162,7 @@ fuzz_target!(|input: &[u8]| {
         .map(|_| (usize::from(script.byte()) << 8 | usize::from(script.byte()), script.byte()))
         .collect();
     let mut bytes = build(&mut script);
-    let good = RawBatch(&bytes).check_produced().expect("what we build is a produce");
+    let good = RawBatch(&bytes).check_produced().expect("a built batch is valid for Produce");
     if good.compression() == Compression::None {
         assert!(good.walk().is_ok());
     }

@@ -1,5 +1,5 @@
-//! Decompressors: no input makes one panic, pass its limit, or allocate far beyond it; and what was compressed here comes
-//! back, unless it was changed, and then no more of it than the limit.
+//! Fuzzes the decompressors. No input may cause a panic, exceed the output limit, or allocate far
+//! beyond it. Compressed data must round-trip; mutated data must still respect the limit.
 #![no_main]
 
 use fuzz::{bounded, unpack};
@@ -21,7 +21,7 @@ fuzz_target!(|input: &[u8]| {
         return;
     }
     let mut packed = Vec::new();
-    // Two levels of gzip: the first writes other blocks than the default, and costs less.
+    // Use two gzip levels: level 1 emits different block types than the default and is faster.
     let level = (codec == Compression::Gzip && limit < 192).then_some(1);
     compress(codec, bytes, level, &mut packed).expect("a valid level");
     bounded(&packed, 0, |it| check_framing(codec, it)).expect("our own framing");

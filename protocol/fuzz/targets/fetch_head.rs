@@ -1,4 +1,5 @@
-//! Fetch responses written around their records are the declared ones, byte for byte.
+//! Checks that `FetchWriter`, which keeps record bytes out of line, produces the same bytes as
+//! encoding a `FetchResponse`.
 #![no_main]
 
 use fuzz::bounded;
@@ -9,7 +10,7 @@ use protocol::kafka::fetch::head::{FetchHead, FetchWriter};
 use protocol::reader::{ALLOCATED_BASE, Reader};
 use protocol::wire::{EncodeError, Version, Wire};
 
-/// Writes the response with its records outside, and joins the two.
+/// Encodes the response with `FetchWriter` and splices the record bytes in.
 fn gathered(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, EncodeError> {
     let mut buffer = Vec::new();
     let head = FetchHead {
@@ -47,11 +48,11 @@ fuzz_target!(|input: &[u8]| {
         FetchResponse::decode(&mut Reader::response(body), version)
     });
     let Ok(mut response) = decoded else { return };
-    // The writer always sends a length: null records are empty ones to it.
+    // `FetchWriter` always writes a length, so it encodes null records as empty.
     for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.records.get_or_insert_default();
     }
     let mut declared = Vec::new();
-    response.encode(&mut declared, version).expect("what was read can be written");
+    response.encode(&mut declared, version).expect("a decoded message can be encoded");
     assert_eq!(gathered(&response, version), Ok(declared));
 });

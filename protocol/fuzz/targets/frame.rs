@@ -1,4 +1,5 @@
-//! The frame splitter: however a stream is cut into chunks, the same frames and the same fault come out.
+//! Fuzzes the frame splitter: the frames and the error must not depend on how the stream is divided
+//! into chunks.
 #![no_main]
 
 use fuzz::bounded;
@@ -7,10 +8,10 @@ use protocol::frame::{FrameError, Front, front};
 
 const MAX_BYTES: usize = 512;
 
-/// What a stream holds: the lengths of its frames, then how it ends.
+/// The lengths of a stream's frames, and either the number of leftover bytes or the error.
 type Cut = (Vec<usize>, Result<usize, FrameError>);
 
-/// All at once.
+/// Splits the stream in a single pass.
 fn whole(mut stream: &[u8]) -> Cut {
     let mut frames = Vec::new();
     loop {
@@ -30,7 +31,7 @@ fn whole(mut stream: &[u8]) -> Cut {
     }
 }
 
-/// In chunks, as a socket gives them.
+/// Splits the stream as it arrives in pseudo-random chunks, as from a socket.
 fn chunked(stream: &[u8], mut lengths: u32) -> Cut {
     let (mut frames, mut start, mut end) = (Vec::new(), 0, 0);
     loop {

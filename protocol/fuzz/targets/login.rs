@@ -1,4 +1,5 @@
-//! What a stranger says before he is let in: the messages of SASL. Nothing may panic, and nobody is let in by chance.
+//! Fuzzes the SASL messages of an unauthenticated client. No input may cause a panic or
+//! authenticate successfully.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -7,7 +8,7 @@ use security::scram::{Client, ITERATIONS, ScramError, Server, credential};
 use security::secret::Secret;
 use security::{plain, token};
 
-/// A credential that no password leads to.
+/// Starts a SCRAM exchange against a credential that matches no password.
 fn server(first: &[u8]) -> Result<(Server, String), ScramError> {
     let mechanism = ScramMechanism::Sha256;
     Server::begin(mechanism, first, b"key", |_| Some(credential(mechanism, &[7; 32], b"salt", ITERATIONS)))

@@ -1,4 +1,5 @@
-//! The names in strangers' certificates, and the rules of an operator that make users of them. Nothing may panic or take long.
+//! Fuzzes distinguished names from untrusted certificates and the principal mapping rules. No input
+//! may cause a panic or take long.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -16,11 +17,11 @@ fuzz_target!(|input: &[u8]| {
     match Rules::parse(rules) {
         Ok(parsed) => {
             let user = parsed.apply(name);
-            // What fits the first rules is not given to later ones.
+            // The first matching rule wins, so appending a rule does not change the result.
             if let (Some(user), Ok(more)) = (user, Rules::parse(&format!("{rules},DEFAULT"))) {
                 assert_eq!(more.apply(name), Some(user));
             }
         }
-        Err(error) => assert!(!error.to_string().contains('\n'), "a line of the log"),
+        Err(error) => assert!(!error.to_string().contains('\n'), "the error must fit on one log line"),
     }
 });

@@ -1,5 +1,6 @@
-//! Native frames: whatever a header says, reading it to the last field neither panics nor allocates beyond the bound.
-//! Half of the inputs get true lengths and a true checksum, so that they reach the verifier.
+//! Fuzzes native frames: reading every field of any header must neither panic nor exceed the
+//! allocation bound. Half of the inputs get corrected lengths and checksum so that they reach the
+//! FlatBuffers verifier.
 #![no_main]
 
 use fuzz::bounded;
@@ -8,10 +9,10 @@ use protocol::crc::{crc32c, crc32c_append};
 use protocol::native::visit::visit;
 use protocol::native::{Encoder, Frame, FrameError, PREFIX_BYTES, frame_size, refusal::Refusal};
 
-/// What FlatBuffers' verifier may spend on saying what is wrong.
+/// Allocation allowance for the FlatBuffers verifier's error trace, in bytes.
 const TRACE_BYTES: usize = 16 * 1024;
 
-/// Writes true lengths and a true checksum over a frame's own.
+/// Overwrites the frame's length fields and checksum with correct values.
 fn seal(bytes: &mut [u8]) {
     let size = bytes.len();
     if size < PREFIX_BYTES + 8 {
@@ -40,13 +41,13 @@ fuzz_target!(|input: &[u8]| {
         assert!(size.is_none_or(|size| (32..=16 << 20).contains(&size)));
     }
     match read {
-        Ok(seen) => assert!(seen <= 64 * frame.len(), "{seen} things in {} bytes", frame.len()),
-        // Whatever was wrong can be answered.
+        Ok(seen) => assert!(seen <= 64 * frame.len(), "{seen} items in {} bytes", frame.len()),
+        // A frame of unknown kind must still be able to get an error response.
         Err(FrameError::UnknownKind { correlation, .. }) => {
             let mut encoder = Encoder::new();
             let refusal =
-                Refusal { code: read.expect_err("it is").code(), message: "unknown kind" };
-            let answer = refusal.encode(correlation, &mut encoder).expect("a refusal is small");
+                Refusal { code: read.expect_err("matched as an error").code(), message: "unknown kind" };
+            let answer = refusal.encode(correlation, &mut encoder).expect("an error response is small");
             let answer = Frame::parse(answer).expect("our own frame");
             assert_eq!(Refusal::read(&answer), Ok(Some(refusal)));
         }

@@ -1,4 +1,5 @@
-//! Requests of every API in every version: bounded memory, no panic, and what is read can be written and read again.
+//! Fuzzes requests of every API version: decoding must use bounded memory and not panic, and a
+//! decoded request must round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -14,15 +15,16 @@ fuzz_target!(|input: &[u8]| {
     });
     let Ok(request) = decoded else { return };
     let mut again = Vec::new();
-    request.encode(&mut again, version).expect("what was read can be written");
-    // Unknown tags are gone; the memory budget of the bytes as they came must not be.
+    request.encode(&mut again, version).expect("a decoded message can be encoded");
+    // Re-encoding drops unknown tagged fields. Pad to the original length to keep the same memory
+    // budget.
     again.resize(again.len().max(body.len()), 0);
     let reread = AnyRequest::decode(api, &mut Reader::request(&again), version);
     fuzz::assert_same(&reread.as_ref(), &Ok(&request));
     if let AnyRequest::Produce(declared) = request {
         let walk =
             fuzz::bounded(body, 0, |body| ProduceWalk::new(&mut Reader::request(body), version));
-        let walk = walk.expect("what the declared message accepts");
+        let walk = walk.expect("`ProduceWalk` accepts every request that `ProduceRequest` decodes");
         let walked = walk.topics().map(|topic| {
             let partitions =
                 topic.partitions().map(|partition| (partition.index, partition.records));
@@ -37,13 +39,13 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// The header of whatever comes.
+/// Checks that decoding a header from arbitrary input allocates within the bound and round-trips.
 fn bounded_header(input: &[u8]) {
     let header =
         fuzz::bounded(input, 0, |input| RequestHeader::decode(&mut Reader::request(input)));
     if let Ok(header) = header {
         let mut again = Vec::new();
-        header.encode(&mut again).expect("what was read can be written");
+        header.encode(&mut again).expect("a decoded header can be encoded");
         fuzz::assert_same(&RequestHeader::decode(&mut Reader::request(&again)), &Ok(header));
     }
 }

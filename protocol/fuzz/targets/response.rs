@@ -1,4 +1,4 @@
-//! Responses of every API in every version, as a client reads them.
+//! Fuzzes client-side decoding of responses of every API version.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -15,8 +15,9 @@ fuzz_target!(|input: &[u8]| {
     });
     let Ok(response) = decoded else { return };
     let mut again = Vec::new();
-    response.encode(&mut again, version).expect("what was read can be written");
-    // Unknown tags are gone; the memory budget of the bytes as they came must not be.
+    response.encode(&mut again, version).expect("a decoded message can be encoded");
+    // Re-encoding drops unknown tagged fields. Pad to the original length to keep the same memory
+    // budget.
     again.resize(again.len().max(body.len()), 0);
     fuzz::assert_same(
         &AnyResponse::decode(api, &mut Reader::response(&again), version),

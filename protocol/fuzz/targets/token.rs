@@ -1,5 +1,5 @@
-//! Tokens of strangers, with a good signature and without, and the sets of keys that an issuer publishes. A token that nobody has
-//! signed is never believed, nor one that has run out or names nobody.
+//! Fuzzes untrusted OAuth tokens, with and without a valid signature, and JWKS documents. A token
+//! must be rejected if it is unsigned, has expired or has no subject.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -43,7 +43,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((&choice, message)) = input.split_first() else { return };
     let issuer = &*ISSUER;
     match choice % 3 {
-        // Any claims, signed as they should be.
+        // Arbitrary claims with a valid signature.
         0 => {
             let signed = format!("{}.{}", url(br#"{"alg":"ES256","kid":"1"}"#), url(message));
             let signature = issuer.key.sign(&issuer.random, signed.as_bytes()).expect("random numbers");
@@ -57,7 +57,7 @@ fuzz_target!(|input: &[u8]| {
             let Ok(text) = std::str::from_utf8(message) else { return };
             let token = Secret::new(text.to_owned());
             let _named = issuer.keys.lacks_key_of(&token);
-            assert!(issuer.keys.check(&token, &issuer.expected, NOW_MS).is_err(), "nobody has signed it");
+            assert!(issuer.keys.check(&token, &issuer.expected, NOW_MS).is_err(), "an unsigned token must be rejected");
         }
         _ => {
             if let Ok(keys) = KeySet::parse(message) {

@@ -1,4 +1,4 @@
-//! Builds record batches: for clients, for tests, and for the control records that brokers write.
+//! Builds record batches for clients, for tests, and for the control records that brokers write.
 
 use thiserror::Error;
 
@@ -15,7 +15,7 @@ use crate::offset::Offset;
 use crate::varint::{len_i32, len_i64, put_i32, put_i64};
 use zerocopy::IntoBytes;
 
-/// Collects records and builds one batch of them.
+/// Accumulates records and encodes them as one batch.
 ///
 /// ```text
 /// let mut batch = BatchBuilder::new(Compression::Lz4);
@@ -38,25 +38,25 @@ pub struct BatchBuilder {
     flags: i16,
 }
 
-/// How a transaction ended, as a control record says it (KIP-98).
+/// The transaction result stored in a control record (KIP-98).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ControlMarker {
-    /// Its records never happened.
+    /// The transaction was aborted.
     Abort,
-    /// Its records count from here on.
+    /// The transaction was committed.
     Commit,
 }
 
 /// Why a batch could not be built.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BuildError {
-    /// One field or the whole batch would exceed what 32 bits can say.
+    /// The length of a field or of the batch does not fit in an `i32`.
     #[error("the batch would be larger than its format can express")]
     TooLarge,
-    /// There is nothing to build.
+    /// The builder has no records.
     #[error("a batch needs at least one record")]
     Empty,
-    /// The codec refused.
+    /// Compression failed.
     #[error(transparent)]
     Compress(#[from] CompressError),
 }
@@ -80,7 +80,7 @@ impl BatchBuilder {
         }
     }
 
-    /// A control batch that ends a producer's transaction. Only brokers append such.
+    /// Creates a control batch that ends a producer's transaction. Only brokers append these.
     pub fn marker(
         marker: ControlMarker,
         producer: (ProducerId, ProducerEpoch),
@@ -110,7 +110,8 @@ impl BatchBuilder {
         self
     }
 
-    /// Makes the batch idempotent: `base_sequence` is its first record's.
+    /// Sets the fields of an idempotent producer. `base_sequence` is the sequence number of the
+    /// first record.
     pub const fn set_producer(
         &mut self,
         id: ProducerId,
@@ -129,18 +130,18 @@ impl BatchBuilder {
         self
     }
 
-    /// Gives the batch a place, as a log would.
+    /// Sets the base offset and leader epoch, as a log does on append.
     pub const fn set_place(&mut self, base: Offset, epoch: LeaderEpoch) -> &mut Self {
         self.base_offset = base.get();
         self.leader_epoch = epoch.get();
         self
     }
 
-    /// Adds a record and returns its place in the batch, from 0. The timestamp is in milliseconds
-    /// since 1970; -1 is none.
+    /// Adds a record and returns its zero-based index in the batch. `timestamp` is in milliseconds
+    /// since the Unix epoch, or -1 for none.
     ///
     /// # Errors
-    /// [`BuildError::TooLarge`] if a length or the count no longer fits 31 bits.
+    /// [`BuildError::TooLarge`] if a length or the record count exceeds `i32::MAX`.
     pub fn append(
         &mut self,
         key: Option<&[u8]>,
@@ -170,29 +171,29 @@ impl BatchBuilder {
             put_field(Some(header.key), out)?;
             put_field(header.value, out)?;
         }
-        debug_assert_eq!(out.len() - body_at, body, "the length was computed before the bytes");
+        debug_assert_eq!(out.len() - body_at, body, "the precomputed record length must match the encoded bytes");
         self.base_timestamp = base_timestamp;
         self.max_timestamp = if index == 0 { timestamp } else { self.max_timestamp.max(timestamp) };
         self.record_count = index + 1;
         Ok(index.cast_unsigned())
     }
 
-    /// How many records there are.
+    /// Returns the number of records appended so far.
     pub const fn record_count(&self) -> u32 {
         self.record_count.cast_unsigned()
     }
 
-    /// Whether there is no record yet.
+    /// Whether no record has been appended.
     pub const fn is_empty(&self) -> bool {
         self.record_count == 0
     }
 
-    /// How large the batch would be without compression, in bytes.
+    /// Returns the uncompressed size of the batch in bytes, including the header.
     pub const fn uncompressed_bytes(&self) -> usize {
         HEADER_BYTES + self.records.len()
     }
 
-    /// How many bytes a record adds at most, before compression.
+    /// Returns an upper bound on the uncompressed size of a record, in bytes.
     pub fn record_bytes_max(
         key: Option<&[u8]>,
         value: Option<&[u8]>,
@@ -204,10 +205,12 @@ impl BatchBuilder {
         5 + 1 + 10 + 5 + 5 + field(key) + field(value) + headers
     }
 
-    /// Appends the batch to `out` and returns its size. The builder keeps its records.
+    /// Appends the encoded batch to `out` and returns its size in bytes. The builder keeps its
+    /// records.
     ///
     /// # Errors
-    /// [`BuildError::Empty`], a level that the codec refuses, or a batch above 2 GiB.
+    /// Fails if there are no records ([`BuildError::Empty`]), the codec rejects the compression
+    /// level, or the batch exceeds 2 GiB.
     pub fn build(&self, out: &mut Vec<u8>) -> Result<usize, BuildError> {
         if self.record_count == 0 {
             return Err(BuildError::Empty);
@@ -248,7 +251,7 @@ impl BatchBuilder {
         Ok(size)
     }
 
-    /// Forgets the records and keeps everything else, and the memory.
+    /// Removes all records, keeping the other settings and the allocated buffer.
     pub fn clear(&mut self) {
         self.records.clear();
         self.record_count = 0;
@@ -258,9 +261,9 @@ impl BatchBuilder {
 }
 
 impl ControlMarker {
-    /// Reads a control record's key; `None` for kinds other than the two.
+    /// Parses a control record's key. Returns `None` for types other than abort and commit.
     pub fn of(record: &Record<'_>) -> Option<Self> {
-        // A later version may add fields, never change these (KIP-98).
+        // Later versions may append fields but never change these (KIP-98).
         match record.key? {
             [version_high, _, kind @ ..] if *version_high < 0x80 => match kind.first_chunk()? {
                 [0, 0] => Some(Self::Abort),
@@ -271,15 +274,15 @@ impl ControlMarker {
         }
     }
 
-    /// Reads a control batch, given its header and what stands behind that: how the transaction ended, and the epoch of
-    /// the coordinator that says so. `None` for control records of another kind.
+    /// Parses a control batch from its header and record section. Returns the marker and the
+    /// transaction coordinator's epoch, or `None` for other control record types.
     pub fn read(header: &BatchHeader, record_bytes: &[u8]) -> Option<(Self, i32)> {
         let record = Records::new(header, record_bytes).next()?.ok()?;
         let epoch = record.value?.get(2..)?.first_chunk()?;
         Some((Self::of(&record)?, i32::from_be_bytes(*epoch)))
     }
 
-    /// Version 0, then the kind; both 16 bits.
+    /// Encodes the control record key: version 0 and the type, 16 bits each.
     const fn key(self) -> [u8; 4] {
         match self {
             Self::Abort => [0, 0, 0, 0],
@@ -288,7 +291,7 @@ impl ControlMarker {
     }
 }
 
-/// Version 0 (16 bits), then the coordinator's epoch (32 bits).
+/// Encodes the control record value: version 0 (16 bits) and the coordinator epoch (32 bits).
 fn marker_value(coordinator_epoch: i32) -> [u8; 6] {
     let mut value = [0; 6];
     value[2..].copy_from_slice(&coordinator_epoch.to_be_bytes());

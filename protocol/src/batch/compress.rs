@@ -1,8 +1,8 @@
-//! Kafka's four codecs behind one enum, with a bound on everything that they can produce.
+//! Kafka's four compression codecs, with a bound on decompressed output.
 //!
-//! A length inside compressed bytes is a claim, never a reservation: output grows as it is
-//! produced and stops at the caller's limit. Nothing here is on the path of a plain produce or
-//! fetch; batches are stored and served as they came.
+//! Lengths declared in compressed data are untrusted and never used to preallocate: the output
+//! grows as it is produced, up to the caller's limit. A plain produce or fetch does not use this
+//! module, because batches are stored and served as received.
 
 use std::io::{self, Read, Write};
 
@@ -15,59 +15,61 @@ use crate::error_code::ErrorCode;
 pub(super) mod lz4;
 mod snappy;
 
-/// How a batch's records are compressed: bits 0 to 2 of its attributes.
+/// The compression codec of a batch's records: bits 0 to 2 of its attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// RFC 1952.
+    /// Gzip (RFC 1952).
     Gzip,
-    /// Snappy, raw or in the framing of the Java library.
+    /// Snappy, either raw or in the Java library's framing.
     Snappy,
     /// The LZ4 frame format.
     Lz4,
-    /// RFC 8878; clients may use it from Produce version 7 and Fetch version 10 (KIP-110).
+    /// Zstandard (RFC 8878). Available from Produce v7 and Fetch v10 (KIP-110).
     Zstd,
 }
 
-/// No batch decompresses to more than this.
+/// The maximum decompressed size of any batch, in bytes.
 pub const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// How many bytes one compressed byte may become, beyond [`DECOMPRESSED_BYTES_FREE`].
+/// The maximum compression ratio for output beyond [`DECOMPRESSED_BYTES_FREE`].
 pub const DECOMPRESSED_RATIO_MAX: usize = 100;
-/// What any batch may become, however well it compresses: Kafka's default batch limit.
+/// The decompressed size allowed regardless of compression ratio, in bytes. Matches Kafka's default
+/// batch size limit.
 pub const DECOMPRESSED_BYTES_FREE: usize = 1024 * 1024;
-/// The largest zstd window: 8 MiB, which RFC 8878 asks every decoder to support.
+/// Log2 of the largest accepted zstd window: 8 MiB, which RFC 8878 recommends that every decoder
+/// support.
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
-/// Why compressed bytes could not be read.
+/// Why decompression failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecompressError {
-    /// They are, or claim to be, more than the limit.
+    /// The actual or declared output size exceeds the limit.
     #[error("the records decompress to more than {limit_bytes} bytes")]
     TooLarge {
-        /// The caller's limit.
+        /// The output limit, in bytes.
         limit_bytes: usize,
     },
-    /// They end in the middle.
-    #[error("the compressed records are cut short")]
+    /// The input ends in the middle of the stream.
+    #[error("the compressed records are truncated")]
     Truncated,
-    /// They are not what the codec writes.
+    /// The input is not valid for the codec.
     #[error("the compressed records are corrupt: {0}")]
     Corrupt(&'static str),
-    /// Bytes follow the end of the stream, perhaps a second one.
+    /// Extra bytes, possibly a second stream, follow the end of the stream.
     #[error("{trailing_bytes} bytes follow the compressed records")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         trailing_bytes: usize,
     },
-    /// They need more memory than a decoder has to offer (a zstd window, an lz4 dictionary).
-    #[error("the compressed records ask for an unsupported feature: {0}")]
+    /// The stream needs an unsupported feature, such as a large zstd window or an lz4 dictionary.
+    #[error("the compressed records need an unsupported feature: {0}")]
     Unsupported(&'static str),
 }
 
 impl DecompressError {
-    /// What Kafka answers to a produce with such a batch.
+    /// Returns the error code that Kafka sends in the Produce response for this error.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -78,18 +80,18 @@ impl DecompressError {
     }
 }
 
-/// Why records could not be compressed.
+/// Why compression failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CompressError {
-    /// The level is not one that Kafka's topic configs allow for the codec.
+    /// The level is outside the range that Kafka's topic configs allow for the codec.
     #[error("level {level} is not allowed for {codec}")]
     Level {
         /// The codec's name.
         codec: &'static str,
-        /// What was asked for.
+        /// The requested level.
         level: i32,
     },
-    /// The codec's own library failed, which none does for memory-to-memory work.
+    /// The codec library failed. Not expected for in-memory compression.
     #[error("the {codec} encoder failed")]
     Encoder {
         /// The codec's name.
@@ -101,7 +103,7 @@ impl Compression {
     /// Every codec.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec of this number in a batch's attributes.
+    /// Returns the codec with this id in a batch's attributes, or `None` if the id is unknown.
     pub const fn from_id(id: i16) -> Option<Self> {
         match id {
             0 => Some(Self::None),
@@ -113,7 +115,7 @@ impl Compression {
         }
     }
 
-    /// The number in a batch's attributes.
+    /// Returns the codec's id in a batch's attributes.
     pub const fn id(self) -> i16 {
         match self {
             Self::None => 0,
@@ -124,7 +126,7 @@ impl Compression {
         }
     }
 
-    /// The name in configurations.
+    /// Returns the codec's name as used in configuration.
     pub const fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -135,7 +137,7 @@ impl Compression {
         }
     }
 
-    /// The codec of this name. `uncompressed` is what `compression.type` calls none.
+    /// Parses a codec name. `uncompressed`, as used by `compression.type`, is an alias for `none`.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "none" | "uncompressed" => Some(Self::None),
@@ -147,11 +149,11 @@ impl Compression {
         }
     }
 
-    /// Whether `compression.<codec>.level` may be `level` (KIP-390).
+    /// Whether `level` is a valid `compression.<codec>.level` (KIP-390).
     pub const fn level_is_valid(self, level: i32) -> bool {
         match self {
             Self::None | Self::Snappy => false,
-            // -1 is zlib's word for its default, 6.
+            // -1 selects zlib's default level, 6.
             Self::Gzip => level == -1 || (1 <= level && level <= 9),
             Self::Lz4 => 1 <= level && level <= 17,
             Self::Zstd => -131_072 <= level && level <= 22,
@@ -159,18 +161,19 @@ impl Compression {
     }
 }
 
-/// The limit for [`decompress`] that a batch of `input_bytes` has earned:
-/// 64 MiB, and no more than 100 times the input beyond the first MiB.
+/// Returns the [`decompress`] limit for `input_bytes` of compressed data: 1 MiB plus 100 times the
+/// input, capped at 64 MiB.
 pub const fn output_limit(input_bytes: usize) -> usize {
     let earned = input_bytes.saturating_mul(DECOMPRESSED_RATIO_MAX);
     let earned = earned.saturating_add(DECOMPRESSED_BYTES_FREE);
     if earned < DECOMPRESSED_BYTES_MAX { earned } else { DECOMPRESSED_BYTES_MAX }
 }
 
-/// Decompresses a record section; no more than `limit_bytes` of output are ever held.
+/// Decompresses a record section, never holding more than `limit_bytes` of output.
 ///
 /// # Errors
-/// [`DecompressError`], and nothing of the output.
+/// Fails if the output would exceed the limit, or the input is truncated, corrupt, followed by
+/// extra bytes, or needs an unsupported feature.
 pub fn decompress(
     codec: Compression,
     input: &[u8],
@@ -181,11 +184,10 @@ pub fn decompress(
     Ok(output)
 }
 
-/// Like [`decompress`], into a buffer that may be used again. It is cleared first, and its
-/// content after an error is whatever was produced until then.
+/// Like [`decompress`], but writes to a reusable buffer, which is cleared first.
 ///
 /// # Errors
-/// [`DecompressError`].
+/// As for [`decompress`]. After an error, `output` holds partial data.
 pub fn decompress_into(
     codec: Compression,
     input: &[u8],
@@ -208,14 +210,14 @@ pub fn decompress_into(
     }
 }
 
-/// Appends `input`, compressed, to `output`. Without a level it is Kafka's default one:
-/// gzip -1, lz4 9, zstd 3. The lz4 encoder here has one level and takes any valid one.
+/// Compresses `input` and appends the result to `output`. Without a `level`, uses Kafka's default:
+/// gzip -1, lz4 9, zstd 3. The lz4 encoder has a single level and ignores any valid `level`.
 ///
-/// Snappy is written in the Java library's framing and lz4 as one frame of independent 64 KiB
-/// blocks, which every client reads.
+/// Snappy uses the Java library's framing and lz4 one frame of independent 64 KiB blocks, which all
+/// clients can read.
 ///
 /// # Errors
-/// [`CompressError::Level`] for a level that the codec does not have.
+/// [`CompressError::Level`] if `level` is invalid for the codec.
 pub fn compress(
     codec: Compression,
     input: &[u8],
@@ -242,7 +244,8 @@ pub fn compress(
         Compression::Zstd => {
             let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
             let mut encoder = zstd::Encoder::new(output, level).map_err(failed)?;
-            // The size in the frame header lets readers, and the encoder, use a small window.
+            // Declaring the size in the frame header lets both encoder and decoder use a small
+            // window.
             encoder.set_pledged_src_size(Some(input.len() as u64)).map_err(failed)?;
             encoder.write_all(input).map_err(failed)?;
             encoder.finish().map_err(failed)?;
@@ -251,11 +254,11 @@ pub fn compress(
     Ok(())
 }
 
-/// Looks at the framing of compressed records from a producer, without decompressing them, for
-/// what Java consumers cannot read: lz4 frames of linked blocks, and more than one frame.
+/// Checks, without decompressing, that Java consumers can read the framing of a producer's
+/// compressed records.
 ///
 /// # Errors
-/// [`DecompressError`]: what is wrong with the frame.
+/// Fails if an lz4 frame is malformed, uses linked blocks, or is followed by another frame.
 pub fn check_framing(codec: Compression, input: &[u8]) -> Result<(), DecompressError> {
     match codec {
         Compression::None | Compression::Gzip | Compression::Snappy | Compression::Zstd => Ok(()),
@@ -270,7 +273,7 @@ pub fn check_framing(codec: Compression, input: &[u8]) -> Result<(), DecompressE
 }
 
 fn gzip(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), DecompressError> {
-    // Several members in a row are one stream, as RFC 1952 says and Java reads them.
+    // Concatenated gzip members form one stream, as in RFC 1952 and in Java.
     read_bounded(MultiGzDecoder::new(input), limit_bytes, output, |_error| {
         DecompressError::Corrupt("gzip stream")
     })
@@ -284,7 +287,7 @@ fn zstd(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), De
     let mut decoder = zstd::Decoder::with_buffer(input).map_err(internal)?;
     decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(internal)?;
     read_bounded(decoder, limit_bytes, output, |error| {
-        // The library's errors come as text alone.
+        // The zstd library exposes its errors only as text.
         if error.to_string().contains("too much memory") {
             DecompressError::Unsupported("a zstd window above 8 MiB")
         } else {
@@ -293,10 +296,11 @@ fn zstd(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), De
     })
 }
 
-/// The first reservation, and the smallest step by which output grows.
+/// The initial output capacity and the minimum growth step, in bytes.
 const STEP_BYTES: usize = 16 * 1024;
 
-/// Makes room for `more` bytes: by doubling, so that many small steps stay cheap, and by no more than that or the limit.
+/// Reserves capacity for `more` bytes. Doubles the buffer to amortize small steps, but not beyond
+/// `limit_bytes`.
 fn grow(output: &mut Vec<u8>, more: usize, limit_bytes: usize) {
     let needed = output.len() + more;
     if needed > output.capacity() {
@@ -305,7 +309,8 @@ fn grow(output: &mut Vec<u8>, more: usize, limit_bytes: usize) {
     }
 }
 
-/// Appends all of `reader` to `output`, which grows by doubling and never past the limit.
+/// Appends everything from `reader` to `output`, which doubles as needed but never exceeds
+/// `limit_bytes`.
 fn read_bounded(
     mut reader: impl Read,
     limit_bytes: usize,
@@ -322,7 +327,7 @@ fn read_bounded(
             let step = filled.clamp(STEP_BYTES, DECOMPRESSED_BYTES_MAX);
             let grown = filled.saturating_add(step).min(limit_bytes);
             if grown == filled {
-                // Full to the limit: only the end may follow.
+                // The output is at the limit, so the stream must end here.
                 let more = reader.read(&mut [0]).map_err(|error| failed(&error))?;
                 output.truncate(filled);
                 return if more == 0 {

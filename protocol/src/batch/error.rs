@@ -1,78 +1,78 @@
-//! What can be wrong with a batch or one of its records, and what Kafka answers to it.
+//! Validation errors for batches and records, and their Kafka error codes.
 
 use thiserror::Error;
 
 use super::header::{HEADER_BYTES, LENGTH_COVERS_FROM};
 use crate::error_code::ErrorCode;
 
-/// What the length field of a batch without records says.
+/// The value of the length field in a batch without records.
 const LENGTH_MIN: i32 = (HEADER_BYTES - LENGTH_COVERS_FROM) as i32;
 
-/// Why a peer's bytes are not a batch that may be stored.
+/// Why a batch failed validation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BatchError {
-    /// Fewer bytes than a header.
+    /// The input is shorter than a batch header.
     #[error("{actual_bytes} bytes are fewer than a batch header")]
     Short { actual_bytes: usize },
-    /// The length field is too small for a header, or larger than what is there.
+    /// The length field is too small for a header, or exceeds the available bytes.
     #[error(
-        "the batch declares {declared_bytes} bytes after its length, {actual_bytes} are there in all"
+        "the batch declares {declared_bytes} bytes after its length field, but its total size is {actual_bytes} bytes"
     )]
     Length { declared_bytes: i32, actual_bytes: usize },
-    /// More bytes than the one batch.
+    /// Extra bytes follow the batch.
     #[error("{trailing_bytes} bytes follow the batch")]
     Trailing { trailing_bytes: usize },
     /// A message format that Kafka 4.0 removed (KIP-724).
     #[error("message format {magic} is no longer supported")]
     OldMagic { magic: i8 },
-    /// A message format that does not exist.
+    /// The magic byte is not a known message format.
     #[error("message format {magic} is unknown")]
     UnknownMagic { magic: i8 },
-    /// The bytes changed on their way.
-    #[error("the batch's CRC-32C is {computed:#010x}, its header says {declared:#010x}")]
+    /// The CRC-32C does not match the batch's contents.
+    #[error("the batch's CRC-32C is {computed:#010x}, but its header declares {declared:#010x}")]
     Checksum { declared: u32, computed: u32 },
-    /// Record count and offsets contradict each other.
+    /// The record count is inconsistent with the last offset delta.
     #[error("{record_count} records do not fit a last offset delta of {last_offset_delta}")]
     Count { last_offset_delta: i32, record_count: i32 },
-    /// Not 0 from a client, or a number that no offset can be.
+    /// The base offset is out of range, or is not 0 in a batch from a client.
     #[error("base offset {base_offset} is invalid")]
     BaseOffset { base_offset: i64 },
-    /// Bits without a meaning, or one that only brokers may set.
+    /// An unknown attribute bit is set, or a bit that only brokers may set.
     #[error("attributes {attributes:#06x} are invalid")]
     Attributes { attributes: i16 },
-    /// A compression codec that does not exist.
+    /// The compression codec id is unknown.
     #[error("compression codec {codec} is unknown")]
     Codec { codec: i16 },
-    /// A negative producer id other than "none".
+    /// The producer id is below -1.
     #[error("producer id {producer_id} is invalid")]
     ProducerId { producer_id: i64 },
-    /// An idempotent producer without an epoch.
+    /// The batch has a producer id but a negative epoch.
     #[error("producer epoch {epoch} is invalid")]
     ProducerEpoch { epoch: i16 },
-    /// An idempotent producer without a sequence.
+    /// The batch has a producer id but no valid sequence number.
     #[error("sequence {base_sequence} of producer {producer_id} is invalid")]
     Sequence { producer_id: i64, base_sequence: i32 },
-    /// A transaction belongs to a producer.
+    /// The batch is transactional but has no producer id.
     #[error("a transactional batch has no producer id")]
     TransactionWithoutProducer,
-    /// Only brokers write control records.
+    /// A client sent a control batch; only brokers write these.
     #[error("clients may not write control records")]
     ControlFromClient,
-    /// Only brokers set the append time.
+    /// A client set the `LogAppendTime` flag; only brokers may set it.
     #[error("clients may not set the timestamp type to append time")]
     AppendTimeFromClient,
 }
 
 impl BatchError {
-    /// What Kafka 4 answers to a produce with such a batch.
+    /// Returns the error code for the Produce response, matching Kafka 4.
     ///
-    /// Two answers differ from Kafka's: for an unknown codec it lets an internal exception out
-    /// (`UNKNOWN_SERVER_ERROR`), which clients retry for ever; and for lies that it does not notice
-    /// we answer `INVALID_RECORD`.
+    /// There are two differences. For an unknown codec Kafka leaks an internal exception
+    /// (`UNKNOWN_SERVER_ERROR`), which clients retry forever. For malformed batches that Kafka does
+    /// not detect, Corelog returns `INVALID_RECORD`.
     pub const fn code(self) -> ErrorCode {
         match self {
-            // Kafka finds no batch at all, or more than one, or one of a removed format, while it
-            // validates the request (versions 3 and up take exactly one batch of magic 2).
+            // Kafka's request validation fails this way if it finds no batch, several batches, or a
+            // removed format (Produce v3+ requires exactly one batch of magic 2).
             Self::Short { .. }
             | Self::Trailing { .. }
             | Self::OldMagic { .. }
@@ -83,7 +83,8 @@ impl BatchError {
             | Self::Sequence { .. }
             | Self::TransactionWithoutProducer
             | Self::ControlFromClient => ErrorCode::InvalidRecord,
-            // A length past the end is, to Kafka, no batch; one below a header is a corrupt batch.
+            // Kafka treats a length past the end of the input as a missing batch, and a length
+            // smaller than a header as corruption.
             Self::Length { declared_bytes, .. } if declared_bytes >= LENGTH_MIN => {
                 ErrorCode::InvalidRecord
             }
@@ -97,50 +98,50 @@ impl BatchError {
     }
 }
 
-/// Which record lies, and how.
+/// Identifies an invalid record in a batch and the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("record {index} of the batch: {fault}")]
 pub struct RecordError {
-    /// The record's place in its batch, from 0; Produce versions 8 and up report it (KIP-467).
+    /// The zero-based index of the record in its batch, reported by Produce v8+ (KIP-467).
     pub index: u32,
-    /// What is wrong with it.
+    /// Why the record is invalid.
     pub fault: RecordFault,
 }
 
-/// How a record can lie.
+/// Why a record is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum RecordFault {
-    /// The batch ends inside the record, or before it.
-    #[error("the batch ends before it does")]
+    /// The batch ends before the record is complete.
+    #[error("the batch ends before the record is complete")]
     Truncated,
-    /// A number does not fit its type or runs past the record.
+    /// A varint overflows its type or extends past the record.
     #[error("a varint is malformed")]
     Varint,
-    /// The record's own length is negative or below what any record takes.
+    /// The record length is negative or below the minimum record size.
     #[error("its length is invalid")]
     Length,
-    /// Its offset delta is not its place in the batch.
+    /// The offset delta does not equal the record's index in the batch.
     #[error("its offset delta is out of order")]
     OffsetDelta,
-    /// The key is longer than what is left of the record.
+    /// The key extends past the end of the record.
     #[error("its key is longer than the record")]
     Key,
-    /// The value is longer than what is left of the record.
+    /// The value extends past the end of the record.
     #[error("its value is longer than the record")]
     Value,
-    /// A negative number of headers, or more than could fit.
+    /// The header count is negative or too large for the record.
     #[error("its header count is invalid")]
     HeaderCount,
-    /// A header has no key, or is longer than what is left of the record.
+    /// A header has a null key or extends past the end of the record.
     #[error("one of its headers is invalid")]
     Header,
-    /// Its fields end before its length says.
+    /// The record has unused bytes after its last field.
     #[error("it is longer than its fields")]
     Leftover,
-    /// The batch goes on after the declared number of records.
+    /// Extra bytes follow the declared number of records.
     #[error("bytes follow the last record")]
     Trailing,
-    /// It has no key, by which a compacted topic would keep it. Kafka's words.
+    /// The record has no key, but the topic is compacted. The message is Kafka's.
     #[error("Compacted topic cannot accept message without key.")]
     NoKey,
     /// The record section is compressed.
@@ -149,7 +150,7 @@ pub enum RecordFault {
 }
 
 impl RecordError {
-    /// What Kafka answers to a produce with such a record.
+    /// Returns the error code that Kafka sends in the Produce response for an invalid record.
     pub const fn code(self) -> ErrorCode {
         ErrorCode::InvalidRecord
     }

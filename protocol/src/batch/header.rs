@@ -24,31 +24,31 @@ use std::mem::offset_of;
 use zerocopy::big_endian::{I16, I32, I64, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of a batch before its records.
+/// The size of a batch header, in bytes.
 pub const HEADER_BYTES: usize = 61;
-/// Where the base offset stands; eight bytes, outside the checksum.
+/// Byte position of the base offset (8 bytes, not covered by the checksum).
 pub const BASE_OFFSET_AT: usize = 0;
-/// Where the length stands; it counts the bytes after itself.
+/// Byte position of the length field, which counts the bytes that follow it.
 pub const LENGTH_AT: usize = 8;
-/// What the length field does not count: base offset and length.
+/// Byte position from which the length field counts: after the base offset and the length itself.
 pub const LENGTH_COVERS_FROM: usize = 12;
-/// Where the leader epoch stands; four bytes, outside the checksum.
+/// Byte position of the leader epoch (4 bytes, not covered by the checksum).
 pub const LEADER_EPOCH_AT: usize = 12;
-/// Where the magic byte stands, in every version of the format.
+/// Byte position of the magic byte, which is the same in all message formats.
 pub const MAGIC_AT: usize = 16;
-/// Where the checksum stands.
+/// Byte position of the CRC-32C.
 pub const CRC_AT: usize = 17;
-/// Where the checksummed bytes begin.
+/// Byte position of the first byte that the checksum covers.
 pub const CRC_COVERS_FROM: usize = 21;
-/// The only batch format there is since Kafka 4.0.
+/// The batch format version; the only one supported since Kafka 4.0.
 pub const MAGIC: i8 = 2;
 
-/// "No timestamp", as Kafka writes it.
+/// Kafka's sentinel for a missing timestamp.
 pub const NO_TIMESTAMP: i64 = -1;
-/// "No producer id", "no epoch" and "no sequence", as Kafka writes them.
+/// Kafka's sentinel for a missing producer id, epoch or sequence.
 pub const NO_PRODUCER: i64 = -1;
 
-/// A batch header as it lies in memory: alignment 1, big-endian.
+/// A zero-copy view of a batch header in wire layout: unaligned and big-endian.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct BatchHeader {
@@ -85,24 +85,24 @@ const _: () = assert!(offset_of!(BatchHeader, base_sequence) == 53);
 const _: () = assert!(offset_of!(BatchHeader, record_count) == 57);
 
 impl BatchHeader {
-    /// Views the front of `bytes`; `None` if they are shorter than a header.
+    /// Views the start of `bytes` as a header. Returns `None` if `bytes` is too short.
     ///
-    /// Nothing is checked: a header is only as true as the batch's checksum.
+    /// Performs no validation: the fields are untrusted until the batch's checksum is verified.
     pub fn peek(bytes: &[u8]) -> Option<&Self> {
         Self::ref_from_prefix(bytes).ok().map(|(header, _)| header)
     }
 
-    /// The offset of the first record; any number a peer may have written.
+    /// The offset of the first record. Not validated.
     pub const fn base_offset(&self) -> i64 {
         self.base_offset.get()
     }
 
-    /// The declared bytes after the length field; may lie.
+    /// The declared number of bytes after the length field. Not validated.
     pub const fn length(&self) -> i32 {
         self.length.get()
     }
 
-    /// The epoch of the leader that appended the batch, -1 if none has.
+    /// The epoch of the leader that appended the batch; -1 if not yet appended.
     pub const fn leader_epoch(&self) -> i32 {
         self.leader_epoch.get()
     }
@@ -112,7 +112,7 @@ impl BatchHeader {
         self.magic
     }
 
-    /// The declared CRC-32C of everything behind it.
+    /// The declared CRC-32C of all bytes after the checksum field.
     pub const fn crc(&self) -> u32 {
         self.crc.get()
     }
@@ -122,32 +122,32 @@ impl BatchHeader {
         Attributes(self.attributes.get())
     }
 
-    /// The last record's offset less the base offset.
+    /// The last record's offset minus the base offset.
     pub const fn last_offset_delta(&self) -> i32 {
         self.last_offset_delta.get()
     }
 
-    /// What record timestamps are relative to, in milliseconds since 1970.
+    /// The base for the records' timestamp deltas, in milliseconds since the Unix epoch.
     pub const fn base_timestamp(&self) -> i64 {
         self.base_timestamp.get()
     }
 
-    /// The declared largest timestamp, in milliseconds since 1970.
+    /// The declared largest timestamp, in milliseconds since the Unix epoch.
     pub const fn max_timestamp(&self) -> i64 {
         self.max_timestamp.get()
     }
 
-    /// The producer's id, -1 if it is not idempotent.
+    /// The producer id; -1 if the producer is not idempotent.
     pub const fn producer_id(&self) -> i64 {
         self.producer_id.get()
     }
 
-    /// The producer's epoch; without a producer id it means nothing.
+    /// The producer epoch. Meaningful only with a producer id.
     pub const fn producer_epoch(&self) -> i16 {
         self.producer_epoch.get()
     }
 
-    /// The first record's sequence; without a producer id it means nothing.
+    /// The first record's sequence number. Meaningful only with a producer id.
     pub const fn base_sequence(&self) -> i32 {
         self.base_sequence.get()
     }
@@ -173,7 +173,7 @@ impl Attributes {
     pub const CONTROL: i16 = 0x20;
     /// Bit 6: the base timestamp is the delete horizon (KIP-534), which only compaction writes.
     pub const DELETE_HORIZON: i16 = 0x40;
-    /// Every bit that has a meaning.
+    /// A mask of all defined attribute bits.
     pub const KNOWN: i16 = 0x7f;
 
     /// Whether all bits of `flag` are set.

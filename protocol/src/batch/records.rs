@@ -1,7 +1,7 @@
-//! The records inside a batch, for those who must look: consumers, compaction, tools.
+//! Decodes the records in a batch, for consumers, compaction and tools.
 //!
-//! Reading is lenient where logs are: offsets may have gaps and a batch may hold fewer records than
-//! offsets. It is strict about bounds: nothing is read outside its record.
+//! Decoding accepts compacted batches: offsets may have gaps, and there may be fewer records than
+//! offsets. Bounds are strict: no field may extend past its record.
 
 use super::error::{RecordError, RecordFault};
 use super::header::{Attributes, BatchHeader};
@@ -11,11 +11,11 @@ use crate::varint::{take_i32, take_i64};
 /// One record, borrowed from its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its offset in the partition.
+    /// The record's offset in the partition.
     pub offset: i64,
-    /// Its timestamp in milliseconds since 1970; -1 for none.
+    /// The timestamp in milliseconds since the Unix epoch; -1 for none.
     pub timestamp: i64,
-    /// Eight bits without a meaning yet.
+    /// Record attributes; currently unused.
     pub attributes: i8,
     /// The key; `None` is null, which is not the same as empty.
     pub key: Option<&'a [u8]>,
@@ -34,14 +34,15 @@ pub struct Header<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// A record's headers, already known to be well formed.
+/// A record's headers, already validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Headers<'a> {
     count: u32,
     bytes: &'a [u8],
 }
 
-/// The size of the largest record in a section that was found right, in bytes, without the length field before it.
+/// Returns the size in bytes of the largest record in a validated record section, excluding its
+/// length prefix.
 pub fn largest_record(mut record_bytes: &[u8]) -> u32 {
     let mut largest = 0;
     while let Some((length, rest)) = take_i32(record_bytes) {
@@ -52,7 +53,7 @@ pub fn largest_record(mut record_bytes: &[u8]) -> u32 {
     largest
 }
 
-/// Goes through an uncompressed record section. Ends after the first error.
+/// An iterator over an uncompressed record section. Ends after the first error.
 #[derive(Debug, Clone)]
 pub struct Records<'a> {
     rest: &'a [u8],
@@ -72,7 +73,8 @@ enum State {
 }
 
 impl<'a> Records<'a> {
-    /// Reads `record_bytes`, the uncompressed (or decompressed) record section behind `header`.
+    /// Creates an iterator over `record_bytes`, the uncompressed or decompressed record section
+    /// that follows `header`.
     pub fn new(header: &BatchHeader, record_bytes: &'a [u8]) -> Self {
         let append_time =
             header.attributes().has(Attributes::LOG_APPEND_TIME).then(|| header.max_timestamp());
@@ -87,12 +89,12 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// Yields the one error that the records are compressed.
+    /// Creates an iterator that yields only [`RecordFault::Compressed`].
     pub(super) fn compressed(header: &BatchHeader) -> Self {
         Self { state: State::Compressed, ..Self::new(header, &[]) }
     }
 
-    /// The bytes that are still to be read.
+    /// Returns the bytes not yet decoded.
     pub const fn remaining(&self) -> &'a [u8] {
         self.rest
     }
@@ -155,22 +157,22 @@ impl<'a> Iterator for Records<'a> {
 }
 
 impl<'a> Headers<'a> {
-    /// How many headers there are.
+    /// Returns the number of headers.
     pub const fn len(&self) -> usize {
         self.count as usize
     }
 
-    /// Whether there is none.
+    /// Whether the record has no headers.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The headers in order.
+    /// Iterates over the headers in order.
     pub fn iter(&self) -> HeadersIter<'a> {
         HeadersIter(*self)
     }
 
-    /// Takes a header count and that many headers, which must fill `bytes`.
+    /// Parses a header count followed by that many headers, which must consume all of `bytes`.
     fn take(bytes: &'a [u8]) -> Result<Self, RecordFault> {
         let (count, bytes) = take_i32(bytes).ok_or(RecordFault::Varint)?;
         // A header takes at least two bytes.
@@ -195,7 +197,7 @@ impl<'a> IntoIterator for Headers<'a> {
     }
 }
 
-/// Goes through a record's headers.
+/// An iterator over a record's headers.
 #[derive(Debug, Clone)]
 pub struct HeadersIter<'a>(Headers<'a>);
 
@@ -205,7 +207,7 @@ impl<'a> Iterator for HeadersIter<'a> {
     fn next(&mut self) -> Option<Header<'a>> {
         self.0.count = self.0.count.checked_sub(1)?;
         let (header, rest) =
-            take_header(self.0.bytes).expect("the headers were read once when the record was");
+            take_header(self.0.bytes).expect("headers were validated when the record was decoded");
         self.0.bytes = rest;
         Some(header)
     }
@@ -224,7 +226,7 @@ fn take_header(bytes: &[u8]) -> Result<(Header<'_>, &[u8]), RecordFault> {
     Ok((Header { key, value }, bytes))
 }
 
-/// Takes a nullable field: a varint length, -1 for null, then the bytes.
+/// Parses a nullable field: a varint length (-1 for null) followed by the bytes.
 fn take_field(bytes: &[u8], fault: RecordFault) -> Result<(Option<&[u8]>, &[u8]), RecordFault> {
     let (length, bytes) = take_i32(bytes).ok_or(RecordFault::Varint)?;
     if length == -1 {

@@ -1,4 +1,4 @@
-//! Batches: what passes, every lie that does not, and what stamping changes.
+//! Tests for batch building, validation and offset assignment.
 
 use proptest::prelude::*;
 
@@ -42,7 +42,7 @@ fn bytes_of(batch: &BatchBuilder) -> Vec<u8> {
     bytes
 }
 
-/// Makes the checksum true again after a change.
+/// Recomputes the checksum after a modification.
 fn seal(bytes: &mut [u8]) {
     let crc = crc32c(&bytes[CRC_COVERS_FROM..]);
     bytes[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_be_bytes());
@@ -188,7 +188,7 @@ fn markers_are_control_batches_that_no_client_may_write() {
 
 #[test]
 fn what_compaction_leaves_behind_is_a_batch_but_no_produce() {
-    // A batch whose records are gone keeps its offsets, for the producer's state.
+    // A batch whose records were all removed keeps its offsets, to preserve producer state.
     let mut bytes = bytes_of(&three_records(Compression::None));
     bytes.truncate(HEADER_BYTES);
     bytes[LENGTH_AT..LENGTH_COVERS_FROM].copy_from_slice(&49_i32.to_be_bytes());
@@ -202,7 +202,7 @@ fn what_compaction_leaves_behind_is_a_batch_but_no_produce() {
     let refused = BatchError::Count { last_offset_delta: 2, record_count: 0 };
     assert_eq!(RawBatch(&bytes).check_produced().err(), Some(refused));
 
-    // But never more records than offsets, nor offsets that no log has.
+    // More records than offsets, or a negative offset delta, is still invalid.
     let lies: [(usize, [u8; 4], BatchError); 2] = [
         (57, [0, 0, 0, 4], BatchError::Count { last_offset_delta: 2, record_count: 4 }),
         (23, [255; 4], BatchError::Count { last_offset_delta: -1, record_count: 0 }),
@@ -283,7 +283,7 @@ fn an_empty_builder_builds_nothing_and_a_cleared_one_starts_again() {
     assert_eq!(out, [1, 2, 3], "a failed build leaves the buffer as it was");
 }
 
-/// A record as a test makes it up.
+/// A generated test record.
 #[derive(Debug, Clone)]
 struct Made {
     key: Option<Vec<u8>>,
@@ -349,7 +349,8 @@ proptest! {
 
     #[test]
     fn garbage_never_panics(mut bytes in proptest::collection::vec(any::<u8>(), 0..400), fix: bool) {
-        // Half of it gets a true length, magic and checksum, so that it reaches further.
+        // Give half of the inputs a valid length, magic and checksum so that they reach the later
+        // checks.
         if fix && bytes.len() >= HEADER_BYTES {
             let length = i32::try_from(bytes.len() - LENGTH_COVERS_FROM).unwrap();
             bytes[LENGTH_AT..LENGTH_COVERS_FROM].copy_from_slice(&length.to_be_bytes());
@@ -384,7 +385,7 @@ proptest! {
                 prop_assert_eq!(read.len(), made.len());
                 prop_assert_eq!(walk.max_timestamp, read.iter().map(|it| it.timestamp).max().unwrap());
             }
-            // Reading is more lenient in one thing only: offsets may have gaps.
+            // The record iterator is more lenient than `walk`: it allows offset gaps.
             Err(RecordError { fault: RecordFault::OffsetDelta | RecordFault::Length, .. }) => {}
             Err(error) => prop_assert_eq!(read.unwrap_err(), error),
         }

@@ -1,11 +1,12 @@
-//! Thinning: what compaction leaves of a batch. Offsets, sequences and epoch stay as they are.
+//! Removes records from a batch during compaction. Offsets, sequence numbers and epochs are
+//! preserved.
 //!
 //! ```text
-//! CheckedBatch ── thin ──▶ Untouched │ Emptied │ Thinned ── pack ──▶ the batch's new bytes
+//! CheckedBatch ── filter ──▶ Untouched │ Nothing │ FilteredBatch ── encode ──▶ new batch bytes
 //! ```
 //!
-//! A record that stays keeps its very bytes, unless its batch gets a delete horizon (KIP-534): that
-//! takes the place of the base timestamp, to which record timestamps are relative.
+//! Retained records are copied unchanged, unless the batch gets a delete horizon (KIP-534). The
+//! horizon replaces the base timestamp, so the records' timestamp deltas must be rewritten.
 
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -19,18 +20,18 @@ use super::records::{Record, Records};
 use crate::crc::crc32c;
 use crate::varint::{len_i64, put_i32, put_i64, take_i32, take_i64};
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remains {
-    /// Everything, as it is.
+    /// The batch is unchanged.
     Untouched,
-    /// Some records, or all with a delete horizon.
+    /// Some records were removed, or a delete horizon was set.
     Some(Thinned),
-    /// No record.
+    /// All records were removed.
     Nothing,
 }
 
-/// A batch without the records that went, not yet compressed again.
+/// A batch with only its retained records, not yet recompressed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thinned {
     header: [u8; HEADER_BYTES],
@@ -39,20 +40,20 @@ pub struct Thinned {
 }
 
 impl CheckedBatch<'_> {
-    /// When the batch's tombstones may go, in milliseconds since 1970, if a compaction has said so
-    /// already.
+    /// Returns the time after which the batch's tombstones may be removed, in milliseconds since
+    /// the Unix epoch, if an earlier compaction set one (KIP-534).
     pub fn delete_horizon(&self) -> Option<i64> {
         let set = self.header.attributes().has(Attributes::DELETE_HORIZON);
         set.then(|| self.header.base_timestamp())
     }
 
-    /// Leaves the records that `keep` wants. If a tombstone stays and the batch has no delete
-    /// horizon, it gets `horizon`.
+    /// Retains the records for which `keep` returns true. If a tombstone is retained and the batch
+    /// has no delete horizon, sets it to `horizon`.
     ///
-    /// `section` is the record section without compression.
+    /// `section` is the uncompressed record section.
     ///
     /// # Errors
-    /// The first record that lies.
+    /// Fails at the first malformed record.
     pub fn thin(
         &self,
         section: &[u8],
@@ -62,7 +63,7 @@ impl CheckedBatch<'_> {
         let mut kept = Vec::new();
         let (mut count, mut tombstones) = (0, false);
         let mut max_timestamp = NO_TIMESTAMP;
-        // Neighbours that stay are copied together.
+        // Copy each run of consecutive retained records at once.
         let mut run = 0..0;
         let mut records = Records::new(self.header, section);
         let position = |records: &Records<'_>| section.len() - records.remaining().len();
@@ -105,7 +106,8 @@ impl CheckedBatch<'_> {
         Ok(Remains::Some(Thinned { header: bytes, compression: self.compression, records: kept }))
     }
 
-    /// The batch without its records: it holds its offsets' place, and its producer's.
+    /// Returns the batch without any records. The empty batch preserves the offset range and the
+    /// producer state.
     pub fn emptied(&self) -> [u8; HEADER_BYTES] {
         let mut header = *self.header;
         let cleared = Attributes::COMPRESSION | Attributes::DELETE_HORIZON;
@@ -121,8 +123,9 @@ impl CheckedBatch<'_> {
 }
 
 impl Thinned {
-    /// What is sent of a batch if only some of its records are wanted: so many, their very bytes, which are not compressed again.
-    /// The largest timestamp may be that of one that is left out.
+    /// Builds an uncompressed batch from `count` already encoded records of the batch with
+    /// `header`, to send only a subset. The max timestamp is not updated and may belong to an
+    /// omitted record.
     pub fn of(header: &BatchHeader, records: Vec<u8>, count: i32) -> Self {
         let mut header = *header;
         header.record_count.set(count);
@@ -132,15 +135,15 @@ impl Thinned {
         Self { header: bytes, compression: Compression::None, records }
     }
 
-    /// Bytes of its records before they are compressed.
+    /// Returns the uncompressed size of the records, in bytes.
     pub fn uncompressed_bytes(&self) -> usize {
         self.records.len()
     }
 
-    /// The batch's new bytes, compressed with its own codec at the codec's default level.
+    /// Encodes the batch, compressed with its original codec at the default level.
     ///
     /// # Errors
-    /// The encoder failed, which none does.
+    /// Fails if the encoder fails, which is not expected.
     pub fn pack(&self) -> Result<Vec<u8>, CompressError> {
         let mut out = Vec::with_capacity(HEADER_BYTES + self.records.len());
         out.extend_from_slice(&self.header);
@@ -155,7 +158,7 @@ impl Thinned {
     }
 }
 
-/// Renews the checksum of a batch.
+/// Recomputes the checksum of a batch.
 fn seal(batch: &mut [u8]) {
     let crc = crc32c(&batch[CRC_COVERS_FROM..]);
     if let Ok((header, _)) = BatchHeader::mut_from_prefix(batch) {
@@ -163,7 +166,7 @@ fn seal(batch: &mut [u8]) {
     }
 }
 
-/// The same records, their timestamps relative to `to` instead of `from`.
+/// Re-encodes the records with timestamp deltas relative to `to` instead of `from`.
 fn retimed(section: &[u8], from: i64, to: i64) -> Result<Vec<u8>, RecordError> {
     let mut out = Vec::with_capacity(section.len() + section.len() / 8);
     let mut rest = section;

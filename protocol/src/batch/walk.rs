@@ -1,44 +1,48 @@
-//! Verifies every record of a batch in place: the produce path's only look inside.
+//! Validates every record of a batch in place. This is the only step of the produce path that reads
+//! records.
 //!
-//! Two readers share the work. The quick one takes the records that nearly all records are: short
-//! varints, the expected offset delta, no headers. It either proves such a record right or says
-//! nothing. The careful one takes whatever is left, in full generality, and names what is wrong.
+//! The fast path handles the common case: short varints, the expected offset delta and no headers.
+//! It either validates a record or defers to the slow path, which handles any record and reports
+//! the error.
 //!
-//! The next record's position depends on this record's length alone, so a core works on several
-//! records at once as long as branches are predictable: hence no byte-wise loops in the quick one.
+//! The position of the next record depends only on the current record's length, so the CPU can
+//! overlap several records as long as branches are predictable. The fast path therefore avoids
+//! byte-wise loops.
 
 use super::Restamp;
 use super::error::{RecordError, RecordFault};
 use super::header::{Attributes, BatchHeader, NO_TIMESTAMP};
 use crate::varint::{take_i32, take_i64};
 
-/// What a walk found out.
+/// Statistics collected while validating a batch's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Walk {
-    /// The largest timestamp in milliseconds since 1970; -1 if no record has one.
+    /// The largest timestamp in milliseconds since the Unix epoch; -1 if no record has one.
     pub max_timestamp: i64,
     /// The offset delta of the first record that has the largest timestamp.
     pub max_timestamp_delta: u32,
-    /// The smallest timestamp in milliseconds since 1970, records without one left out; -1 if no
-    /// record has one.
+    /// The smallest timestamp in milliseconds since the Unix epoch, ignoring records without one;
+    /// -1 if no record has one.
     pub min_timestamp: i64,
-    /// The place in the batch of the first record without a key, which a compacted topic refuses.
+    /// The index of the first record with a null key. Compacted topics reject such records.
     pub first_null_key: Option<u32>,
 }
 
 impl Walk {
-    /// How to correct the batch if its header misstates the largest timestamp, by which logs roll,
-    /// expire and are searched. Kafka corrects it too, and does not refuse the batch.
+    /// Returns the correction to apply if the header's max timestamp is wrong. Segment rolling,
+    /// retention and time lookups depend on that field. Kafka also corrects it instead of rejecting
+    /// the batch.
     pub fn correction(&self, header: &BatchHeader) -> Option<Restamp> {
         let misstated = header.max_timestamp() != self.max_timestamp;
         misstated.then_some(Restamp::MaxTimestamp(self.max_timestamp))
     }
 }
 
-/// Attributes, timestamp delta, offset delta, key length, value length, header count.
+/// The minimum record size: one byte each for attributes, timestamp delta, offset delta, key
+/// length, value length and header count.
 const RECORD_BYTES_MIN: i32 = 6;
 
-/// Walks `record_bytes`, the uncompressed record section that belongs to `header`.
+/// Validates `record_bytes`, the uncompressed record section that belongs to `header`.
 pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<Walk, RecordError> {
     let count = u32::try_from(header.record_count()).unwrap_or(0);
     let base = header.base_timestamp();
@@ -70,12 +74,13 @@ pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<Walk, Re
     let mut walk = Walk {
         max_timestamp: if count == 0 { NO_TIMESTAMP } else { max },
         max_timestamp_delta: max_delta,
-        // Left where it began unless a record has that very timestamp, which is then the largest too.
+        // `min` is still at its initial value if no record had a timestamp, or if the timestamp
+        // really is `i64::MAX`, in which case `max` is too.
         min_timestamp: if min == i64::MAX && max != i64::MAX { NO_TIMESTAMP } else { min },
         first_null_key: (first_null_key != u32::MAX).then_some(first_null_key),
     };
     if header.attributes().has(Attributes::LOG_APPEND_TIME) {
-        // Then the header's largest timestamp is every record's.
+        // With `LogAppendTime`, every record has the header's max timestamp.
         walk.max_timestamp = header.max_timestamp();
         walk.min_timestamp = header.max_timestamp();
         walk.max_timestamp_delta = 0;
@@ -83,7 +88,8 @@ pub(super) fn walk(header: &BatchHeader, record_bytes: &[u8]) -> Result<Walk, Re
     Ok(walk)
 }
 
-/// The offset delta that must come next, as it stands in the record: compared, not decoded.
+/// The varint encoding of the next expected offset delta, so that it can be compared without
+/// decoding.
 #[derive(Clone, Copy)]
 struct Expected {
     value: u32,
@@ -92,7 +98,7 @@ struct Expected {
 }
 
 impl Expected {
-    /// Deltas beyond three bytes, of which no batch of ours has so many, match nothing here.
+    /// Matches no input. Used for deltas longer than three bytes, which are left to the slow path.
     const NOTHING: Self = Self { value: 1, mask: 0, bytes: 0 };
 
     fn of(index: u32) -> Self {
@@ -110,7 +116,7 @@ impl Expected {
         }
     }
 
-    /// What follows the delta `index`: one more, which in zigzag is two more.
+    /// Returns the encoding of `index + 1`. Adding one adds two in zigzag encoding.
     #[inline(always)]
     fn next(self, index: u32) -> Self {
         let value = self.value.wrapping_add(2);
@@ -118,15 +124,15 @@ impl Expected {
     }
 }
 
-/// What the quick reader needs to see at once: the fields before the key, and some more.
+/// The lookahead of the fast path, in bytes. Covers at least the fields before the key.
 const HEAD_BYTES: usize = 32;
 type Head = [u8; HEAD_BYTES];
 
-/// Takes a usual record; `None` for any other, right or wrong.
+/// Fast path: validates a typical record. Returns `None` for any other record, valid or not.
 ///
-/// The head may reach past the record, never past the batch; what is read from it counts only
-/// because the fields' sizes add up to the record's length in the end. Each step knows the sizes
-/// of the fields before it as constants, so positions cost nothing.
+/// `head` may extend past the record but never past the batch. Values read from it are trusted only
+/// because the field sizes must add up to the record length. Each step has the sizes of the
+/// preceding fields as constants, so positions need no computation.
 #[inline(always)]
 fn quick(bytes: &[u8], expected: Expected) -> Option<(Body, &[u8])> {
     let head: &Head = bytes.first_chunk()?;
@@ -144,7 +150,7 @@ fn quick(bytes: &[u8], expected: Expected) -> Option<(Body, &[u8])> {
     }
 }
 
-/// Behind a length of `L` bytes: attributes, then the timestamp delta.
+/// Continues after a length field of `L` bytes: parses the attributes and the timestamp delta.
 #[inline(always)]
 fn quick_timestamp<'a, const L: usize>(
     bytes: &'a [u8],
@@ -168,7 +174,8 @@ fn quick_timestamp<'a, const L: usize>(
     Some((Body { timestamp_delta, null_key }, after))
 }
 
-/// Behind a timestamp delta that ends at `at`: offset delta, key, value, no headers.
+/// Continues after the timestamp delta, which ends at `at`: checks the offset delta, key, value and
+/// a zero header count.
 #[inline(always)]
 fn quick_rest(
     bytes: &[u8],
@@ -196,17 +203,17 @@ fn quick_rest(
     } else {
         return None;
     };
-    // One byte is left, and it says that there are no headers.
+    // Exactly one byte must remain: a header count of zero.
     (at + 1 == end && bytes.get(at) == Some(&0)).then_some(null_key)
 }
 
-/// The four bytes from `AT` on, the first one lowest.
+/// Reads a little-endian `u32` at position `AT`.
 #[inline(always)]
 fn low<const AT: usize>(bytes: &[u8; 8]) -> u32 {
     bytes[AT..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes))
 }
 
-/// Takes any record, or says what is wrong with it.
+/// Slow path: validates any record and reports why it is invalid.
 #[inline(never)]
 fn careful(bytes: &[u8], index: u32) -> Result<(Body, &[u8]), RecordFault> {
     let (length, after) = take_i32(bytes).ok_or_else(|| cut(bytes))?;
@@ -223,7 +230,7 @@ struct Body {
 }
 
 fn body_of(body: &[u8], index: u32) -> Result<Body, RecordFault> {
-    // The attributes of a record have no meaning yet; Kafka ignores them too.
+    // Record attributes are unused; Kafka ignores them too.
     let [_attributes, body @ ..] = body else { return Err(RecordFault::Length) };
     let (timestamp_delta, body) = take_i64(body).ok_or(RecordFault::Varint)?;
     let (offset_delta, body) = take_i32(body).ok_or(RecordFault::Varint)?;
@@ -235,7 +242,7 @@ fn body_of(body: &[u8], index: u32) -> Result<Body, RecordFault> {
     let (value_bytes, body) = take_i32(body).ok_or(RecordFault::Varint)?;
     let body = skip(body, value_bytes).ok_or(RecordFault::Value)?;
     match body {
-        // No headers, and nothing after: what nearly every record looks like.
+        // The common case: no headers and no trailing bytes.
         [0] => {}
         _ => headers(body)?,
     }
@@ -269,7 +276,7 @@ fn headers(body: &[u8]) -> Result<(), RecordFault> {
     if body.is_empty() { Ok(()) } else { Err(RecordFault::Leftover) }
 }
 
-/// Tells a record that is not there from one whose length is malformed.
+/// Classifies an unreadable record length as truncated input or a malformed varint.
 #[cold]
 pub(super) fn cut(bytes: &[u8]) -> RecordFault {
     if bytes.len() < crate::varint::VARINT_BYTES_MAX && bytes.iter().all(|byte| *byte >= 0x80) {

@@ -1,4 +1,4 @@
-//! The checksum against its published vectors.
+//! Tests CRC-32C against published test vectors.
 
 use proptest::prelude::*;
 

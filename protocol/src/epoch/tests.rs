@@ -1,4 +1,4 @@
-//! Epochs only rise, and say when they cannot.
+//! Tests the range and overflow behavior of epochs.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The table is whole, and agrees with the one other implementation at hand.
+//! Checks that the error table is complete and matches the `kafka-protocol` crate.
 
 use super::*;
 
@@ -33,7 +33,7 @@ fn names_and_retriability_agree_with_the_oracle() {
         compared += 1;
     }
     assert!(compared > 100, "only {compared} codes were compared");
-    // The one whose answer Kafka changed after the table that the oracle was written from.
+    // Kafka changed this code's retriability after the version that the oracle was generated from.
     assert_eq!(retry_differs, [ErrorCode::ConcurrentTransactions]);
 }
 

@@ -1,4 +1,4 @@
-//! Frames are found however the bytes arrive, and what is no frame is named.
+//! Tests frame splitting for arbitrary chunk boundaries and invalid length prefixes.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn a_length_is_judged_before_anything_is_waited_for() {
     for (prefix, expected) in cases {
         assert_eq!(request_bytes(*prefix, max_bytes), expected, "{prefix:x?}");
     }
-    // Where frames may be as large as that, it is a length like any other.
+    // With a large enough limit, `GET ` is a valid length.
     assert_eq!(request_bytes(*b"GET ", i32::MAX as usize), Ok(0x4745_5420));
 }
 

@@ -1,10 +1,10 @@
-//! Ids show and parse as Kafka's tools do.
+//! Tests that ids are formatted and parsed as in Kafka's tools.
 
 use super::*;
 
 #[test]
 fn a_topic_id_is_shown_as_kafka_shows_it() {
-    // The three well-known values of Kafka's Uuid: zero, one (reserved) and a pattern worked out by hand.
+    // Kafka's reserved Uuid values zero and one, and patterns computed by hand.
     let one = TopicId::new(1u128.to_be_bytes());
     let counting = TopicId::new(std::array::from_fn(|place| place as u8));
     for (id, text) in [

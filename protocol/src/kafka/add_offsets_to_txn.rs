@@ -1,28 +1,29 @@
-//! AddOffsetsToTxn (key 25): a transaction is about to commit offsets of a group.
+//! AddOffsetsToTxn (key 25): adds a group's offset commits to a transaction.
 //!
-//! Served in versions 0 to 4. 2 fencing has its own error; 3 flexible; 4 abortable errors (KIP-890). Clients that speak
-//! KIP-890 do without it.
+//! Supports versions 0 to 4. v2 adds `PRODUCER_FENCED`; v3 is flexible; v4 adds abortable errors
+//! (KIP-890). Clients that use transaction version 2 do not send it.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Whose offsets a transaction is about to commit.
+    /// The AddOffsetsToTxn request.
     struct AddOffsetsToTxnRequest<'a> {
         /// The transactional id.
         transactional_id: &'a str, in 0..;
-        /// Its producer.
+        /// The producer id.
         producer_id: i64, in 0..;
         /// The producer's epoch.
         producer_epoch: i16, in 0..;
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
     }
 
-    /// What became of it.
+    /// The AddOffsetsToTxn response.
     struct AddOffsetsToTxnResponse {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
     }
 }

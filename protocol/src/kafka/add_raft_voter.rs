@@ -1,28 +1,29 @@
-//! AddRaftVoter (key 80): have a coordinator join the quorum behind the metadata log (KIP-853).
+//! AddRaftVoter (key 80): adds a coordinator to the metadata quorum (KIP-853).
 //!
-//! Served in versions 0 and 1, both flexible. 1 says whether to answer before the change is committed (KIP-1186).
+//! Supports versions 0 and 1, both flexible. v1 can request a response before the change is
+//! committed (KIP-1186).
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Who is to join?
+    /// The AddRaftVoter request.
     struct AddRaftVoterRequest<'a> {
-        /// The cluster that is meant; null is any.
+        /// The expected cluster id; null matches any cluster.
         cluster_id: Option<&'a str>, in 0..;
-        /// How long the client waits, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32, in 0..;
-        /// The coordinator's number.
+        /// The new voter's id.
         voter_id: i32, in 0..;
-        /// Its directory.
+        /// The new voter's directory id.
         voter_directory_id: TopicId, in 0..;
-        /// Where the others reach it.
+        /// The new voter's endpoints.
         listeners: Vec<VoterListener<'a>>, in 0..;
-        /// Answer only when the change is committed; else as soon as it is under way.
+        /// Whether to respond only after the change is committed, instead of when it starts.
         ack_when_committed: bool = true, in 1..;
     }
 
-    /// One address.
+    /// One endpoint of a voter.
     struct VoterListener<'a> {
         /// The listener's name.
         name: &'a str, in 0..;
@@ -32,13 +33,14 @@ crate::message! {
         port: u16, in 0..;
     }
 
-    /// What became of it.
+    /// The AddRaftVoter response.
     struct AddRaftVoterResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

@@ -1,59 +1,60 @@
-//! AlterClientQuotas (key 49): say how much users, clients and addresses may take (KIP-546).
+//! AlterClientQuotas (key 49): sets quotas for users, client ids and IP addresses (KIP-546).
 //!
-//! Served in versions 0 and 1. 1 flexible.
+//! Supports versions 0 and 1. v1 is flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Quotas to change.
+    /// The AlterClientQuotas request.
     struct AlterClientQuotasRequest<'a> {
-        /// One entry for each of those whom they are for.
+        /// One entry for each quota entity.
         entries: Vec<EntryData<'a>>, in 0..;
-        /// Check the request and change nothing.
+        /// Whether to validate the request without applying it.
         validate_only: bool, in 0..;
     }
 
-    /// Who, and what changes.
+    /// The quota changes for one entity.
     struct EntryData<'a> {
-        /// What they are known by.
+        /// The components that identify the entity.
         entity: Vec<EntityData<'a>>, in 0..;
         /// One entry for each quota.
         ops: Vec<OpData<'a>>, in 0..;
     }
 
-    /// A name of one kind.
+    /// One component of a quota entity.
     struct EntityData<'a> {
         /// `user`, `client-id` or `ip`.
         entity_type: &'a str, in 0..;
-        /// The name; null for all that have no entry of their own.
+        /// The entity name; null for the default entity.
         entity_name: Option<&'a str>, in 0..;
     }
 
-    /// What becomes of one quota.
+    /// A change to one quota.
     struct OpData<'a> {
-        /// Such as `producer_byte_rate`.
+        /// The quota key, such as `producer_byte_rate`.
         key: &'a str, in 0..;
-        /// How much; not looked at if it goes.
+        /// The new value; ignored if `remove` is set.
         value: f64, in 0..;
-        /// Whether it goes.
+        /// Whether to remove the quota.
         remove: bool, in 0..;
     }
 
-    /// What became of each entry.
+    /// The AlterClientQuotas response.
     struct AlterClientQuotasResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// One entry for each of those who were asked for.
+        /// One result for each requested entity.
         entries: Vec<EntryResult<'a>>, in 0..;
     }
 
-    /// What became of one entry.
+    /// One entry in the AlterClientQuotas response.
     struct EntryResult<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// Who was asked for.
+        /// The entity from the request.
         entity: Vec<EntityData<'a>>, in 0..;
     }
 }

@@ -1,53 +1,55 @@
-//! AlterConfigs (key 33): replace all settings of a resource. IncrementalAlterConfigs changes single ones.
+//! AlterConfigs (key 33): replaces all settings of a resource. IncrementalAlterConfigs changes
+//! individual settings.
 //!
-//! Served in versions 0 to 2. 2 flexible.
+//! Supports versions 0 to 2. v2 is flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Settings that replace all that a resource had.
+    /// The AlterConfigs request.
     struct AlterConfigsRequest<'a> {
         /// One entry for each resource.
         resources: Vec<AlterConfigsResource<'a>>, in 0..;
-        /// Check the request and change nothing.
+        /// Whether to validate the request without applying it.
         validate_only: bool, in 0..;
     }
 
-    /// One resource's settings.
+    /// One resource in the AlterConfigs request.
     struct AlterConfigsResource<'a> {
         /// The kind of resource: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8, in 0..;
-        /// Its name: a topic, a broker's number, a group.
+        /// The resource name: a topic name, broker id or group id.
         resource_name: &'a str, in 0..;
         /// One entry for each setting.
         configs: Vec<AlterableConfig<'a>>, in 0..;
     }
 
-    /// One setting.
+    /// One setting in the AlterConfigs request.
     struct AlterableConfig<'a> {
-        /// The setting.
+        /// The setting's name.
         name: &'a str, in 0..;
-        /// Its value.
+        /// The setting's value.
         value: Option<&'a str>, in 0..;
     }
 
-    /// What became of each resource.
+    /// The AlterConfigs response.
     struct AlterConfigsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each resource.
         responses: Vec<AlterConfigsResourceResponse<'a>>, in 0..;
     }
 
-    /// What became of one resource.
+    /// One resource in the AlterConfigs response.
     struct AlterConfigsResourceResponse<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// The kind of resource: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8, in 0..;
-        /// Its name: a topic, a broker's number, a group.
+        /// The resource name: a topic name, broker id or group id.
         resource_name: &'a str, in 0..;
     }
 }

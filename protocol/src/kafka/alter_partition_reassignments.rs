@@ -1,65 +1,66 @@
-//! AlterPartitionReassignments (key 45): give partitions to other brokers (KIP-455).
+//! AlterPartitionReassignments (key 45): reassigns partitions to other brokers (KIP-455).
 //!
-//! Served in versions 0 and 1, both flexible. 1 can forbid that the number of replicas changes.
+//! Supports versions 0 and 1, both flexible. v1 can forbid replication factor changes.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Partitions to move.
+    /// The AlterPartitionReassignments request.
     struct AlterPartitionReassignmentsRequest<'a> {
-        /// How long the answer may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 = 60000, in 0..;
-        /// Whether a partition may get more or fewer replicas than it has.
+        /// Whether the reassignment may change a partition's replication factor.
         allow_replication_factor_change: bool = true, in 1..;
         /// One entry for each topic.
         topics: Vec<ReassignableTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the AlterPartitionReassignments request.
     struct ReassignableTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<ReassignablePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the AlterPartitionReassignments request.
     struct ReassignablePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The brokers that shall hold it, the preferred leader first; null to stop the reassignment under way.
+        /// The target replicas, preferred leader first; null cancels the ongoing reassignment.
         replicas: Option<Vec<i32>>, in 0..;
     }
 
-    /// What became of it.
+    /// The AlterPartitionReassignments response.
     struct AlterPartitionReassignmentsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// As in the request.
+        /// The value from the request.
         allow_replication_factor_change: bool = true, in 1..;
-        /// What went wrong with the whole request, if anything.
+        /// The top-level error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// One entry for each topic.
         responses: Vec<ReassignableTopicResponse<'a>>, in 0.., capped Topics;
     }
 
-    /// What became of one topic's partitions.
+    /// One topic in the AlterPartitionReassignments response.
     struct ReassignableTopicResponse<'a> {
-        /// The topic.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<ReassignablePartitionResponse<'a>>, in 0.., capped Partitions;
     }
 
-    /// What became of one partition.
+    /// One partition in the AlterPartitionReassignments response.
     struct ReassignablePartitionResponse<'a> {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

@@ -1,53 +1,55 @@
-//! AlterReplicaLogDirs (key 34): move replicas to another log directory of their broker (KIP-113).
+//! AlterReplicaLogDirs (key 34): moves replicas to another log directory on the same broker
+//! (KIP-113).
 //!
-//! Served in versions 1 and 2. 2 flexible.
+//! Supports versions 1 and 2. Changes: v2 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which replicas are to be where.
+    /// The AlterReplicaLogDirs request.
     struct AlterReplicaLogDirsRequest<'a> {
         /// One entry for each directory.
         dirs: Vec<AlterReplicaLogDir<'a>>, in 0..;
     }
 
-    /// One directory and what is to be in it.
+    /// A log directory and the replicas to move into it.
     struct AlterReplicaLogDir<'a> {
-        /// Its absolute path.
+        /// The directory's absolute path.
         path: &'a str, in 0..;
         /// One entry for each topic.
         topics: Vec<AlterReplicaLogDirTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the AlterReplicaLogDirs request.
     struct AlterReplicaLogDirTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// What became of each replica.
+    /// The AlterReplicaLogDirs response.
     struct AlterReplicaLogDirsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each topic.
         results: Vec<AlterReplicaLogDirTopicResult<'a>>, in 0.., capped Topics;
     }
 
-    /// What became of one topic's replicas.
+    /// One topic in the AlterReplicaLogDirs response.
     struct AlterReplicaLogDirTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<AlterReplicaLogDirPartitionResult>, in 0.., capped Partitions;
     }
 
-    /// What became of one replica.
+    /// One replica in the AlterReplicaLogDirs response.
     struct AlterReplicaLogDirPartitionResult {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
     }
 }

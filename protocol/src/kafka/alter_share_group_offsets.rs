@@ -1,64 +1,65 @@
-//! AlterShareGroupOffsets (key 91): a share group without members goes on from other offsets.
+//! AlterShareGroupOffsets (key 91): resets the start offsets of an empty share group.
 //!
-//! Served in version 0, which is flexible.
+//! Supports version 0, which is flexible.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Where the group goes on.
+    /// The AlterShareGroupOffsets request.
     struct AlterShareGroupOffsetsRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
         /// One entry for each topic.
         topics: Vec<AlterShareTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the AlterShareGroupOffsets request.
     struct AlterShareTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<AlterSharePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the AlterShareGroupOffsets request.
     struct AlterSharePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The first offset that the group gets.
+        /// The new share-partition start offset.
         start_offset: i64, in 0..;
     }
 
-    /// What became of it.
+    /// The AlterShareGroupOffsets response.
     struct AlterShareGroupOffsetsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// One entry for each topic.
         responses: Vec<AlteredShareTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the AlterShareGroupOffsets response.
     struct AlteredShareTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<AlteredSharePartition<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the AlterShareGroupOffsets response.
     struct AlteredSharePartition<'a> {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

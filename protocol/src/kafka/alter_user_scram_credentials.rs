@@ -1,55 +1,56 @@
-//! AlterUserScramCredentials (key 51): users get, change and lose credentials (KIP-554).
+//! AlterUserScramCredentials (key 51): creates, updates and deletes SCRAM credentials (KIP-554).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, which is flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// What changes.
+    /// The AlterUserScramCredentials request.
     struct AlterUserScramCredentialsRequest<'a> {
-        /// Credentials that go.
+        /// The credentials to delete.
         deletions: Vec<ScramCredentialDeletion<'a>>, in 0..;
-        /// Credentials that come or change.
+        /// The credentials to create or update.
         upsertions: Vec<ScramCredentialUpsertion<'a>>, in 0..;
     }
 
-    /// A credential that goes.
+    /// A credential to delete.
     struct ScramCredentialDeletion<'a> {
-        /// The user.
+        /// The user name.
         name: &'a str, in 0..;
         /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
         mechanism: i8, in 0..;
     }
 
-    /// A credential that comes or changes.
+    /// A credential to create or update.
     struct ScramCredentialUpsertion<'a> {
-        /// The user.
+        /// The user name.
         name: &'a str, in 0..;
         /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
         mechanism: i8, in 0..;
-        /// How often the password was hashed.
+        /// The PBKDF2 iteration count.
         iterations: i32, in 0..;
-        /// What it was hashed with.
+        /// The salt.
         salt: &'a [u8], in 0..;
-        /// What came of it.
+        /// The salted password (`SaltedPassword` in RFC 5802).
         salted_password: &'a [u8], in 0..;
     }
 
-    /// What became of it.
+    /// The AlterUserScramCredentials response.
     struct AlterUserScramCredentialsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each user.
         results: Vec<AlterUserScramCredentialsResult<'a>>, in 0..;
     }
 
-    /// One user.
+    /// One user in the AlterUserScramCredentials response.
     struct AlterUserScramCredentialsResult<'a> {
-        /// Its name.
+        /// The user name.
         user: &'a str, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The same for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

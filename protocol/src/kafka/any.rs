@@ -1,14 +1,15 @@
-//! Which messages belong to which API; and any request or response as one value, for tools and tests.
+//! Maps each API to its message types, and provides enums over all requests and responses for tools
+//! and tests.
 
 use super::api::{Api, for_each_api};
 use crate::reader::{DecodeError, Reader};
 use crate::wire::{EncodeError, Version, Wire};
 
-/// A request and the response that answers it.
+/// Associates a request type with its API and response type.
 pub trait Request {
     /// The API that the request belongs to.
     const API: Api;
-    /// What answers it, borrowed from the response's bytes.
+    /// The response type, which borrows from the response bytes.
     type Response<'r>: Wire<'r> + std::fmt::Debug;
 }
 
@@ -30,7 +31,7 @@ macro_rules! any {
             }
         )*
 
-        /// A request of whichever API.
+        /// A request of any API.
         #[derive(Debug, Clone, PartialEq)]
         pub enum AnyRequest<$q> {
             $(
@@ -40,14 +41,14 @@ macro_rules! any {
         }
 
         impl<$q> AnyRequest<$q> {
-            /// Reads the body of a request.
+            /// Decodes a request body.
             pub fn decode(api: Api, from: &mut Reader<$q>, version: Version) -> Result<Self, DecodeError> {
                 match api {
                     $(Api::$name => Wire::decode(from, version).map(Self::$name),)*
                 }
             }
 
-            /// Appends the body.
+            /// Appends the encoded body to `into`.
             pub fn encode(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError> {
                 match self {
                     $(Self::$name(request) => request.encode(into, version),)*
@@ -61,7 +62,7 @@ macro_rules! any {
                 }
             }
 
-            /// What the request of an API is made of.
+            /// Returns the schema of the API's request.
             #[cfg(test)]
             pub fn shape(api: Api) -> crate::shape::Shape {
                 match api {
@@ -69,7 +70,7 @@ macro_rules! any {
                 }
             }
 
-            /// A request with every field of the version at a value of its own.
+            /// Returns a sample request in which every field of `version` has a distinct value.
             #[cfg(any(test, fuzzing))]
             pub fn sample(api: Api, sampler: &mut crate::sample::Sampler, version: Version) -> Self {
                 match api {
@@ -78,7 +79,7 @@ macro_rules! any {
             }
         }
 
-        /// A response of whichever API.
+        /// A response of any API.
         #[derive(Debug, Clone, PartialEq)]
         pub enum AnyResponse<$r> {
             $(
@@ -88,21 +89,21 @@ macro_rules! any {
         }
 
         impl<$r> AnyResponse<$r> {
-            /// Reads the body of a response.
+            /// Decodes a response body.
             pub fn decode(api: Api, from: &mut Reader<$r>, version: Version) -> Result<Self, DecodeError> {
                 match api {
                     $(Api::$name => Wire::decode(from, version).map(Self::$name),)*
                 }
             }
 
-            /// Appends the body.
+            /// Appends the encoded body to `into`.
             pub fn encode(&self, into: &mut Vec<u8>, version: Version) -> Result<(), EncodeError> {
                 match self {
                     $(Self::$name(response) => response.encode(into, version),)*
                 }
             }
 
-            /// What the response of an API is made of.
+            /// Returns the schema of the API's response.
             #[cfg(test)]
             pub fn shape(api: Api) -> crate::shape::Shape {
                 match api {
@@ -110,7 +111,7 @@ macro_rules! any {
                 }
             }
 
-            /// A response with every field of the version at a value of its own.
+            /// Returns a sample response in which every field of `version` has a distinct value.
             #[cfg(any(test, fuzzing))]
             pub fn sample(api: Api, sampler: &mut crate::sample::Sampler, version: Version) -> Self {
                 match api {

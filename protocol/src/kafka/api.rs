@@ -1,4 +1,4 @@
-//! The table of Kafka APIs: one row for each, from which all that speaks of every API is made.
+//! The table of supported Kafka APIs, one row per API. Macros generate all per-API code from it.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ macro_rules! apis {
                 in $file:ident: $request:ident $(<$life:lifetime>)? => $response:ident $(<$borrowed:lifetime>)?;
         )*
     ) => {
-        /// One kind of request, named by its number on the wire.
+        /// A Kafka API, identified by its API key.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum Api {
@@ -26,10 +26,10 @@ macro_rules! apis {
         }
 
         impl Api {
-            /// Every API that this crate speaks, by key.
+            /// All supported APIs, sorted by key.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// The API of this key, if this crate speaks it.
+            /// Returns the API with this key, or `None` if it is not supported.
             pub const fn new(key: i16) -> Option<Self> {
                 match key {
                     $($key => Some(Self::$name),)*
@@ -37,14 +37,14 @@ macro_rules! apis {
                 }
             }
 
-            /// Kafka's name.
+            /// Returns the API's name as Kafka spells it.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)*
                 }
             }
 
-            /// The versions that are decoded and answered.
+            /// Returns the range of supported versions.
             pub const fn served(self) -> RangeInclusive<i16> {
                 match self {
                     $(Self::$name => $served,)*
@@ -70,208 +70,208 @@ macro_rules! for_each_api {
             /// Append record batches to partitions.
             0 Produce serves 0..=13, flexible from 9,
                 in produce: ProduceRequest<'a> => ProduceResponse<'r>;
-            /// Read record batches from partitions.
+            /// Reads record batches from partitions.
             1 Fetch serves 4..=18, flexible from 12,
                 in fetch: FetchRequest<'a> => FetchResponse<'r>;
-            /// Find the offset that stands for a time, the beginning or the end.
+            /// Looks up the earliest offset, the latest offset, or the offset for a timestamp.
             2 ListOffsets serves 0..=11, flexible from 6,
                 in list_offsets: ListOffsetsRequest<'a> => ListOffsetsResponse<'r>;
-            /// Describe brokers, topics and partitions.
+            /// Describes brokers, topics and partition leaders.
             3 Metadata serves 0..=13, flexible from 9,
                 in metadata: MetadataRequest<'a> => MetadataResponse<'r>;
-            /// Remember how far a group has read.
+            /// Commits a group's offsets.
             8 OffsetCommit serves 1..=10, flexible from 8,
                 in offset_commit: OffsetCommitRequest<'a> => OffsetCommitResponse<'r>;
-            /// Find how far a group has read.
+            /// Fetches a group's committed offsets.
             9 OffsetFetch serves 1..=10, flexible from 6,
                 in offset_fetch: OffsetFetchRequest<'a> => OffsetFetchResponse<'r>;
-            /// Find the home of a group or a transactional id.
+            /// Finds the coordinating broker for a group or a transactional id.
             10 FindCoordinator serves 0..=6, flexible from 3,
                 in find_coordinator: FindCoordinatorRequest<'a> => FindCoordinatorResponse<'r>;
-            /// Become a member of a group.
+            /// Joins a classic group and waits for its next generation.
             11 JoinGroup serves 0..=9, flexible from 6,
                 in join_group: JoinGroupRequest<'a> => JoinGroupResponse<'r>;
-            /// Stay a member of a group.
+            /// Keeps a classic group member's session alive and signals rebalances.
             12 Heartbeat serves 0..=4, flexible from 4,
                 in heartbeat: HeartbeatRequest<'a> => HeartbeatResponse;
-            /// Members of a group go.
+            /// Removes members from a classic group.
             13 LeaveGroup serves 0..=5, flexible from 4,
                 in leave_group: LeaveGroupRequest<'a> => LeaveGroupResponse<'r>;
-            /// Hand out and receive the work of a generation.
+            /// Distributes the group leader's assignment to the members of a classic group.
             14 SyncGroup serves 0..=5, flexible from 4,
                 in sync_group: SyncGroupRequest<'a> => SyncGroupResponse<'r>;
-            /// Describe classic groups.
+            /// Describes the state and members of classic groups.
             15 DescribeGroups serves 0..=6, flexible from 5,
                 in describe_groups: DescribeGroupsRequest<'a> => DescribeGroupsResponse<'r>;
-            /// List groups.
+            /// Lists the groups that a broker coordinates.
             16 ListGroups serves 0..=5, flexible from 3,
                 in list_groups: ListGroupsRequest<'a> => ListGroupsResponse<'r>;
-            /// Choose how to log in.
+            /// Selects the SASL mechanism.
             17 SaslHandshake serves 0..=1, flexible from i16::MAX,
                 in sasl_handshake: SaslHandshakeRequest<'a> => SaslHandshakeResponse<'r>;
-            /// List the APIs and versions that the broker speaks.
+            /// Lists the APIs and versions that the broker supports.
             18 ApiVersions serves 0..=5, flexible from 3,
                 in api_versions: ApiVersionsRequest<'a> => ApiVersionsResponse<'r>;
-            /// Create topics.
+            /// Creates topics.
             19 CreateTopics serves 0..=7, flexible from 5,
                 in create_topics: CreateTopicsRequest<'a> => CreateTopicsResponse<'r>;
-            /// Delete topics.
+            /// Deletes topics.
             20 DeleteTopics serves 0..=6, flexible from 4,
                 in delete_topics: DeleteTopicsRequest<'a> => DeleteTopicsResponse<'r>;
-            /// Raise the log start offset of partitions.
+            /// Advances the log start offset of partitions.
             21 DeleteRecords serves 0..=2, flexible from 2,
                 in delete_records: DeleteRecordsRequest<'a> => DeleteRecordsResponse<'r>;
-            /// Give a producer its id and epoch.
+            /// Assigns a producer id and epoch.
             22 InitProducerId serves 0..=5, flexible from 2,
                 in init_producer_id: InitProducerIdRequest<'a> => InitProducerIdResponse;
-            /// Find where a leader's epoch ended.
+            /// Looks up the end offset of a leader epoch.
             23 OffsetForLeaderEpoch serves 2..=4, flexible from 4,
                 in offset_for_leader_epoch: OffsetForLeaderEpochRequest<'a> => OffsetForLeaderEpochResponse<'r>;
-            /// Say that a transaction is about to write to partitions.
+            /// Adds partitions to a transaction.
             24 AddPartitionsToTxn serves 0..=5, flexible from 3,
                 in add_partitions_to_txn: AddPartitionsToTxnRequest<'a> => AddPartitionsToTxnResponse<'r>;
-            /// Say that a transaction is about to commit offsets of a group.
+            /// Adds a group's offset commits to a transaction.
             25 AddOffsetsToTxn serves 0..=4, flexible from 3,
                 in add_offsets_to_txn: AddOffsetsToTxnRequest<'a> => AddOffsetsToTxnResponse;
-            /// Commit or abort a transaction.
+            /// Commits or aborts a transaction.
             26 EndTxn serves 0..=5, flexible from 3,
                 in end_txn: EndTxnRequest<'a> => EndTxnResponse;
-            /// Write down in partitions how transactions have ended.
+            /// Writes commit or abort markers to partitions.
             27 WriteTxnMarkers serves 1..=2, flexible from 1,
                 in write_txn_markers: WriteTxnMarkersRequest<'a> => WriteTxnMarkersResponse<'r>;
-            /// Remember how far a group has read, if the transaction is committed.
+            /// Commits a group's offsets as part of a transaction.
             28 TxnOffsetCommit serves 0..=6, flexible from 3,
                 in txn_offset_commit: TxnOffsetCommitRequest<'a> => TxnOffsetCommitResponse<'r>;
-            /// List the rules that say who may do what.
+            /// Lists ACLs.
             29 DescribeAcls serves 1..=3, flexible from 2,
                 in describe_acls: DescribeAclsRequest<'a> => DescribeAclsResponse<'r>;
-            /// Add rules that say who may do what.
+            /// Creates ACLs.
             30 CreateAcls serves 1..=3, flexible from 2,
                 in create_acls: CreateAclsRequest<'a> => CreateAclsResponse<'r>;
-            /// Remove rules that say who may do what.
+            /// Deletes ACLs.
             31 DeleteAcls serves 1..=3, flexible from 2,
                 in delete_acls: DeleteAclsRequest<'a> => DeleteAclsResponse<'r>;
-            /// Describe settings.
+            /// Describes the settings of topics, brokers and groups.
             32 DescribeConfigs serves 0..=4, flexible from 4,
                 in describe_configs: DescribeConfigsRequest<'a> => DescribeConfigsResponse<'r>;
-            /// Replace all settings of a resource.
+            /// Replaces all settings of a resource.
             33 AlterConfigs serves 0..=2, flexible from 2,
                 in alter_configs: AlterConfigsRequest<'a> => AlterConfigsResponse<'r>;
-            /// Move replicas to another log directory of their broker.
+            /// Moves replicas to another log directory on the same broker.
             34 AlterReplicaLogDirs serves 1..=2, flexible from 2,
                 in alter_replica_log_dirs: AlterReplicaLogDirsRequest<'a> => AlterReplicaLogDirsResponse<'r>;
-            /// Tell how large partitions are on disk.
+            /// Describes log directories and partition sizes.
             35 DescribeLogDirs serves 1..=5, flexible from 2,
                 in describe_log_dirs: DescribeLogDirsRequest<'a> => DescribeLogDirsResponse<'r>;
-            /// Log in.
+            /// Exchanges one SASL authentication message.
             36 SaslAuthenticate serves 0..=2, flexible from 2,
                 in sasl_authenticate: SaslAuthenticateRequest<'a> => SaslAuthenticateResponse<'r>;
-            /// Give topics more partitions.
+            /// Adds partitions to topics.
             37 CreatePartitions serves 0..=3, flexible from 2,
                 in create_partitions: CreatePartitionsRequest<'a> => CreatePartitionsResponse<'r>;
-            /// Forget groups.
+            /// Deletes empty groups.
             42 DeleteGroups serves 0..=3, flexible from 2,
                 in delete_groups: DeleteGroupsRequest<'a> => DeleteGroupsResponse<'r>;
-            /// Have leaders elected.
+            /// Triggers preferred or unclean leader elections.
             43 ElectLeaders serves 0..=2, flexible from 2,
                 in elect_leaders: ElectLeadersRequest<'a> => ElectLeadersResponse<'r>;
-            /// Change single settings.
+            /// Changes individual settings.
             44 IncrementalAlterConfigs serves 0..=1, flexible from 1,
                 in incremental_alter_configs: IncrementalAlterConfigsRequest<'a> => IncrementalAlterConfigsResponse<'r>;
-            /// Give partitions to other brokers.
+            /// Reassigns partitions to other brokers.
             45 AlterPartitionReassignments serves 0..=1, flexible from 0,
                 in alter_partition_reassignments: AlterPartitionReassignmentsRequest<'a> => AlterPartitionReassignmentsResponse<'r>;
-            /// List partitions that are moving to other brokers.
+            /// Lists ongoing partition reassignments.
             46 ListPartitionReassignments serves 0..=0, flexible from 0,
                 in list_partition_reassignments: ListPartitionReassignmentsRequest<'a> => ListPartitionReassignmentsResponse<'r>;
-            /// Forget offsets of a group.
+            /// Deletes a group's committed offsets.
             47 OffsetDelete serves 0..=0, flexible from i16::MAX,
                 in offset_delete: OffsetDeleteRequest<'a> => OffsetDeleteResponse<'r>;
-            /// List how much users, clients and addresses may take.
+            /// Lists the quotas of users, client ids and IP addresses.
             48 DescribeClientQuotas serves 0..=1, flexible from 1,
                 in describe_client_quotas: DescribeClientQuotasRequest<'a> => DescribeClientQuotasResponse<'r>;
-            /// Say how much users, clients and addresses may take.
+            /// Sets the quotas of users, client ids and IP addresses.
             49 AlterClientQuotas serves 0..=1, flexible from 1,
                 in alter_client_quotas: AlterClientQuotasRequest<'a> => AlterClientQuotasResponse<'r>;
-            /// Describe users' credentials.
+            /// Describes users' SCRAM credentials.
             50 DescribeUserScramCredentials serves 0..=0, flexible from 0,
                 in describe_user_scram_credentials: DescribeUserScramCredentialsRequest<'a> => DescribeUserScramCredentialsResponse<'r>;
-            /// Change users' credentials.
+            /// Changes users' SCRAM credentials.
             51 AlterUserScramCredentials serves 0..=0, flexible from 0,
                 in alter_user_scram_credentials: AlterUserScramCredentialsRequest<'a> => AlterUserScramCredentialsResponse<'r>;
-            /// Describe the voters behind the metadata log.
+            /// Describes the metadata quorum and the progress of its members.
             55 DescribeQuorum serves 0..=2, flexible from 0,
                 in describe_quorum: DescribeQuorumRequest<'a> => DescribeQuorumResponse<'r>;
-            /// Change the levels of features that the cluster has agreed on.
+            /// Changes the cluster's finalized feature levels.
             57 UpdateFeatures serves 0..=2, flexible from 0,
                 in update_features: UpdateFeaturesRequest<'a> => UpdateFeaturesResponse<'r>;
-            /// Describe the brokers and the cluster.
+            /// Describes the brokers and the cluster id.
             60 DescribeCluster serves 0..=2, flexible from 0,
                 in describe_cluster: DescribeClusterRequest => DescribeClusterResponse<'r>;
-            /// Describe the producers that partitions remember.
+            /// Describes the active producers of partitions.
             61 DescribeProducers serves 0..=0, flexible from 0,
                 in describe_producers: DescribeProducersRequest<'a> => DescribeProducersResponse<'r>;
-            /// Forget a broker.
+            /// Removes a broker's registration.
             64 UnregisterBroker serves 0..=0, flexible from 0,
                 in unregister_broker: UnregisterBrokerRequest => UnregisterBrokerResponse<'r>;
-            /// Describe transactions.
+            /// Describes the state of transactions.
             65 DescribeTransactions serves 0..=0, flexible from 0,
                 in describe_transactions: DescribeTransactionsRequest<'a> => DescribeTransactionsResponse<'r>;
-            /// List transactions.
+            /// Lists the transactional ids that a broker coordinates.
             66 ListTransactions serves 0..=2, flexible from 0,
                 in list_transactions: ListTransactionsRequest<'a> => ListTransactionsResponse<'r>;
-            /// Join, stay in or leave a KIP-848 group.
+            /// Joins, heartbeats in or leaves a consumer group (KIP-848).
             68 ConsumerGroupHeartbeat serves 0..=1, flexible from 0,
                 in consumer_group_heartbeat: ConsumerGroupHeartbeatRequest<'a> => ConsumerGroupHeartbeatResponse<'r>;
-            /// Describe KIP-848 groups.
+            /// Describes the state and members of consumer groups (KIP-848).
             69 ConsumerGroupDescribe serves 0..=1, flexible from 0,
                 in consumer_group_describe: ConsumerGroupDescribeRequest<'a> => ConsumerGroupDescribeResponse<'r>;
-            /// List the resources that have settings.
+            /// Lists the resources that have settings.
             74 ListConfigResources serves 0..=1, flexible from 0,
                 in list_config_resources: ListConfigResourcesRequest => ListConfigResourcesResponse<'r>;
-            /// Describe topics in pages.
+            /// Describes topics with pagination and eligible leader replicas.
             75 DescribeTopicPartitions serves 0..=0, flexible from 0,
                 in describe_topic_partitions: DescribeTopicPartitionsRequest<'a> => DescribeTopicPartitionsResponse<'r>;
-            /// Join, stay in or leave a share group.
+            /// Joins, heartbeats in or leaves a share group.
             76 ShareGroupHeartbeat serves 1..=1, flexible from 0,
                 in share_group_heartbeat: ShareGroupHeartbeatRequest<'a> => ShareGroupHeartbeatResponse<'r>;
-            /// Describe share groups.
+            /// Describes the state and members of share groups.
             77 ShareGroupDescribe serves 1..=1, flexible from 0,
                 in share_group_describe: ShareGroupDescribeRequest<'a> => ShareGroupDescribeResponse<'r>;
-            /// Get records as a member of a share group.
+            /// Acquires records for a share group member and acknowledges earlier ones.
             78 ShareFetch serves 1..=2, flexible from 0,
                 in share_fetch: ShareFetchRequest<'a> => ShareFetchResponse<'r>;
-            /// Say what became of records, as a member of a share group.
+            /// Acknowledges records that a share group member has acquired.
             79 ShareAcknowledge serves 1..=2, flexible from 0,
                 in share_acknowledge: ShareAcknowledgeRequest<'a> => ShareAcknowledgeResponse<'r>;
-            /// Have a coordinator join the quorum.
+            /// Adds a coordinator to the metadata quorum.
             80 AddRaftVoter serves 0..=1, flexible from 0,
                 in add_raft_voter: AddRaftVoterRequest<'a> => AddRaftVoterResponse<'r>;
-            /// Have a coordinator leave the quorum.
+            /// Removes a coordinator from the metadata quorum.
             81 RemoveRaftVoter serves 0..=0, flexible from 0,
                 in remove_raft_voter: RemoveRaftVoterRequest<'a> => RemoveRaftVoterResponse<'r>;
-            /// Find how far share groups have come in partitions. Between brokers.
+            /// Reads share-partition state from the share coordinator (inter-broker only).
             84 ReadShareGroupState serves 0..=0, flexible from 0,
                 in read_share_group_state: ReadShareGroupStateRequest<'a> => ReadShareGroupStateResponse<'r>;
-            /// Remember how far share groups have come in partitions. Between brokers.
+            /// Writes share-partition state to the share coordinator (inter-broker only).
             85 WriteShareGroupState serves 0..=1, flexible from 0,
                 in write_share_group_state: WriteShareGroupStateRequest<'a> => WriteShareGroupStateResponse<'r>;
-            /// Forget how far share groups have come in partitions. Between brokers.
+            /// Deletes share-partition state from the share coordinator (inter-broker only).
             86 DeleteShareGroupState serves 0..=0, flexible from 0,
                 in delete_share_group_state: DeleteShareGroupStateRequest<'a> => DeleteShareGroupStateResponse<'r>;
-            /// Join, stay in or leave a group of Kafka Streams.
+            /// Joins, heartbeats in or leaves a Kafka Streams group.
             88 StreamsGroupHeartbeat serves 0..=1, flexible from 0,
                 in streams_group_heartbeat: StreamsGroupHeartbeatRequest<'a> => StreamsGroupHeartbeatResponse<'r>;
-            /// Describe groups of Kafka Streams.
+            /// Describes the state and members of Kafka Streams groups.
             89 StreamsGroupDescribe serves 0..=1, flexible from 0,
                 in streams_group_describe: StreamsGroupDescribeRequest<'a> => StreamsGroupDescribeResponse<'r>;
-            /// Tell how far share groups have come.
+            /// Describes the start offsets of share groups.
             90 DescribeShareGroupOffsets serves 0..=1, flexible from 0,
                 in describe_share_group_offsets: DescribeShareGroupOffsetsRequest<'a> => DescribeShareGroupOffsetsResponse<'r>;
-            /// Have a share group go on from other offsets.
+            /// Resets the start offsets of an empty share group.
             91 AlterShareGroupOffsets serves 0..=0, flexible from 0,
                 in alter_share_group_offsets: AlterShareGroupOffsetsRequest<'a> => AlterShareGroupOffsetsResponse<'r>;
-            /// Have a share group forget topics.
+            /// Deletes an empty share group's offsets for the given topics.
             92 DeleteShareGroupOffsets serves 0..=0, flexible from 0,
                 in delete_share_group_offsets: DeleteShareGroupOffsetsRequest<'a> => DeleteShareGroupOffsetsResponse<'r>;
             /// Unregister a coordinator that does not vote.
@@ -286,12 +286,12 @@ pub(super) use for_each_api;
 for_each_api!(apis);
 
 impl Api {
-    /// The number on the wire.
+    /// Returns the API key.
     pub const fn key(self) -> i16 {
         self as i16
     }
 
-    /// How messages of this version are written; `None` if the version is not served.
+    /// Returns the encoding of version `number`, or `None` if that version is not supported.
     pub fn version(self, number: i16) -> Option<Version> {
         self.served().contains(&number).then(|| self.encoding(number))
     }
@@ -307,7 +307,7 @@ impl Api {
         oldest..=*self.served().end()
     }
 
-    /// The newest version served.
+    /// Returns the newest supported version.
     pub const fn newest(self) -> Version {
         self.encoding(*self.served().end())
     }

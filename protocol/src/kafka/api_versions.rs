@@ -1,40 +1,43 @@
-//! ApiVersions (key 18): what do you speak?
+//! ApiVersions (key 18): lists the APIs and versions that the broker supports.
 //!
-//! Served in versions 0 to 5. 1 throttle time; 3 flexible, client name, features; 4 features whose lowest version is 0;
-//! 5 which broker of which cluster is meant (KIP-1242).
-//! The response's header is of version 0 always, and an unknown version is answered with a body of version 0.
+//! Supports versions 0 to 5. v1 adds throttle time; v3 is flexible and adds the client name and
+//! features; v4 allows features with minimum version 0; v5 adds the expected cluster and node id
+//! (KIP-1242). The response header is always version 0, and an unsupported version gets a version 0
+//! response body.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// What does the broker speak?
+    /// The ApiVersions request.
     struct ApiVersionsRequest<'a> {
         /// The client library's name.
         client_software_name: &'a str, in 3.., else ignored;
         /// The client library's version.
         client_software_version: &'a str, in 3.., else ignored;
-        /// The cluster that the client means to reach, if it knows one. It comes with `node_id`, or not at all.
+        /// The cluster id that the client expects, if known. Set together with `node_id` or not at
+        /// all.
         cluster_id: Option<&'a str>, in 5.., else ignored;
-        /// The broker that the client means to reach, or -1.
+        /// The broker id that the client expects, or -1.
         node_id: i32 = -1, in 5.., else ignored;
     }
 
-    /// What the broker speaks.
+    /// The ApiVersions response.
     struct ApiVersionsResponse<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// One entry for each API.
         api_keys: Vec<ApiVersion>, in 0..;
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
     } tagged {
-        /// Features that this broker could support.
+        /// The features that this broker supports.
         0 => supported_features: Vec<SupportedFeatureKey<'a>>, in 3.., else ignored;
-        /// When the finalized features last changed, or -1.
+        /// The epoch of the finalized features, or -1.
         1 => finalized_features_epoch: i64 = -1, in 3.., else ignored;
-        /// Features that the whole cluster has agreed on.
+        /// The cluster-wide finalized features.
         2 => finalized_features: Vec<FinalizedFeatureKey<'a>>, in 3.., else ignored;
-        /// Of no meaning any more.
+        /// Obsolete and unused.
         3 => zk_migration_ready: bool, in 3.., else ignored;
     }
 
@@ -48,9 +51,9 @@ crate::message! {
         max_version: i16, in 0..;
     }
 
-    /// One feature that the broker could support.
+    /// A feature that the broker supports.
     struct SupportedFeatureKey<'a> {
-        /// The feature.
+        /// The feature name.
         name: &'a str, in 3..;
         /// The lowest version.
         min_version: i16, in 3..;
@@ -58,9 +61,9 @@ crate::message! {
         max_version: i16, in 3..;
     }
 
-    /// One feature that the cluster has agreed on.
+    /// A cluster-wide finalized feature.
     struct FinalizedFeatureKey<'a> {
-        /// The feature.
+        /// The feature name.
         name: &'a str, in 3..;
         /// The highest level in use.
         max_version_level: i16, in 3..;

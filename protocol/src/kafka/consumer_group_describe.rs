@@ -1,88 +1,90 @@
-//! ConsumerGroupDescribe (key 69): the state and the members of KIP-848 groups.
+//! ConsumerGroupDescribe (key 69): describes the state and members of consumer groups (KIP-848).
 //!
-//! Served in versions 0 and 1, both flexible. 1 the type of each member.
+//! Supports versions 0 and 1, both flexible. Changes: v1 the type of each member.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Groups to describe.
+    /// The ConsumerGroupDescribe request.
     struct ConsumerGroupDescribeRequest<'a> {
-        /// The groups.
+        /// The group ids.
         group_ids: Vec<&'a str>, in 0.., capped Groups;
-        /// Whether to say what the client may do with them.
+        /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
     }
 
-    /// The groups.
+    /// The ConsumerGroupDescribe response.
     struct ConsumerGroupDescribeResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
         groups: Vec<ConsumerGroupDescribed<'a>>, in 0.., capped Groups;
     }
 
-    /// One group.
+    /// One group in the ConsumerGroupDescribe response.
     struct ConsumerGroupDescribed<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// Its state.
+        /// The group state.
         group_state: &'a str, in 0..;
-        /// Its epoch.
+        /// The group epoch.
         group_epoch: i32, in 0..;
-        /// The epoch of its target assignment.
+        /// The epoch of the group's target assignment.
         assignment_epoch: i32, in 0..;
         /// The assignor in use.
         assignor_name: &'a str, in 0..;
-        /// Its members.
+        /// The group's members.
         members: Vec<ConsumerGroupMember<'a>>, in 0..;
-        /// What the client may do with it, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the group; `i32::MIN` if not
+        /// requested.
         authorized_operations: i32 = i32::MIN, in 0..;
     }
 
-    /// One member.
+    /// One member in the ConsumerGroupDescribe response.
     struct ConsumerGroupMember<'a> {
-        /// Its id.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         instance_id: Option<&'a str>, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack_id: Option<&'a str>, in 0..;
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32, in 0..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// The topics it reads.
+        /// The topics that the member subscribes to.
         subscribed_topic_names: Vec<&'a str>, in 0.., capped Topics;
-        /// The topics it reads, as a regular expression.
+        /// The member's topic subscription regex.
         subscribed_topic_regex: Option<&'a str>, in 0..;
-        /// What it holds.
+        /// The member's current assignment.
         assignment: MemberAssignment<'a>, in 0..;
-        /// What it shall hold.
+        /// The member's target assignment.
         target_assignment: MemberAssignment<'a>, in 0..;
         /// 0 for a classic member, 1 for one of the new protocol, -1 if unknown.
         member_type: i8 = -1, in 1.., else ignored;
     }
 
-    /// What a member holds.
+    /// A member's current assignment.
     struct MemberAssignment<'a> {
         /// One entry for each topic.
         topic_partitions: Vec<AssignedTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the ConsumerGroupDescribe response.
     struct AssignedTopic<'a> {
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 }

@@ -1,63 +1,65 @@
-//! ConsumerGroupHeartbeat (key 68): join, stay in, or leave a group whose work the broker shares out (KIP-848).
+//! ConsumerGroupHeartbeat (key 68): joins, heartbeats in or leaves a consumer group (KIP-848).
 //!
-//! Served in versions 0 and 1, both flexible. 1 the client makes its member id (KIP-1082), and may subscribe by a
-//! regular expression that the broker resolves.
+//! Supports versions 0 and 1, both flexible. Changes: v1 client-generated member ids (KIP-1082) and
+//! broker-side regex subscriptions.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// A member that lives, and what has changed about it.
+    /// The ConsumerGroupHeartbeat request.
     struct ConsumerGroupHeartbeatRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The member's epoch; 0 to join, -1 to leave, -2 for a static member that comes back.
+        /// The member epoch; 0 to join, -1 to leave, -2 for a static member that leaves
+        /// temporarily.
         member_epoch: i32, in 0..;
-        /// The name by which a static member comes back; null if unchanged.
+        /// The group instance id of a static member (KIP-345); null if unchanged.
         instance_id: Option<&'a str>, in 0..;
-        /// The rack it stands in; null if unchanged.
+        /// The rack id; null if unchanged.
         rack_id: Option<&'a str>, in 0..;
-        /// How long it may take to give partitions back, or -1 if unchanged.
+        /// The time allowed for revoking partitions, in milliseconds; -1 if unchanged.
         rebalance_timeout_ms: i32 = -1, in 0..;
-        /// The topics it reads; null if unchanged.
+        /// The topics that the member subscribes to; null if unchanged.
         subscribed_topic_names: Option<Vec<&'a str>>, in 0.., capped Topics;
-        /// The topics it reads, as a regular expression; null if unchanged.
+        /// The member's topic subscription regex; null if unchanged.
         subscribed_topic_regex: Option<&'a str>, in 1..;
-        /// The assignor it wants; null if unchanged.
+        /// The member's preferred server-side assignor; null if unchanged.
         server_assignor: Option<&'a str>, in 0..;
-        /// The partitions it holds; null if unchanged.
+        /// The partitions that the member owns; null if unchanged.
         topic_partitions: Option<Vec<HeartbeatTopicPartitions>>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the ConsumerGroupHeartbeat request.
     struct HeartbeatTopicPartitions {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// What the member shall do.
+    /// The ConsumerGroupHeartbeat response.
     struct ConsumerGroupHeartbeatResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The member's id, when it joins.
+        /// The member id; set when the member joins.
         member_id: Option<&'a str>, in 0..;
-        /// Its epoch from now on.
+        /// The new member epoch.
         member_epoch: i32, in 0..;
-        /// How often it shall send a heartbeat.
+        /// The heartbeat interval, in milliseconds.
         heartbeat_interval_ms: i32, in 0..;
-        /// What it may read; null if unchanged.
+        /// The member's assigned partitions; null if unchanged.
         assignment: Option<HeartbeatAssignment>, in 0..;
     }
 
-    /// What a member may read.
+    /// A member's assigned partitions.
     struct HeartbeatAssignment {
         /// One entry for each topic.
         topic_partitions: Vec<HeartbeatTopicPartitions>, in 0.., capped Topics;

@@ -1,12 +1,13 @@
-//! What consumers of the classic protocol tell each other through their group, byte for byte as Kafka's clients write
-//! it: what a member reads, and what the leader gives it.
+//! The subscription and assignment formats that classic consumers exchange through their group,
+//! byte-compatible with Kafka's clients.
 //!
-//! To a classic group both are opaque. A KIP-848 group that has members of both protocols speaks them itself.
+//! A classic group treats both as opaque bytes. A KIP-848 group with classic members decodes and
+//! encodes them itself.
 
 use crate::reader::{DecodeError, Limits, Reader};
 use crate::wire::{EncodeError, Version, Wire};
 
-/// The newest version that is known. Later ones only add fields at the end, which are passed over.
+/// The newest supported version. Later versions only append fields, which are ignored.
 pub(super) const NEWEST: i16 = 3;
 
 /// No version has compact lengths or tags.
@@ -15,33 +16,33 @@ const fn plain(number: i16) -> Version {
 }
 
 crate::message! {
-    /// What a member tells of itself.
+    /// A classic consumer's subscription.
     struct ConsumerProtocolSubscription<'a> {
-        /// The topics it reads.
+        /// The topics that the member subscribes to.
         topics: Vec<&'a str>, in 0.., capped Topics;
-        /// What its assignor wants to remember.
+        /// Opaque data from the member's assignor.
         user_data: Option<&'a [u8]>, in 0..;
-        /// What it holds, unless it gives everything up before it joins.
+        /// The partitions that the member owns; empty with eager rebalancing.
         owned_partitions: Vec<ConsumerProtocolPartitions<'a>>, in 1.., capped Topics, else ignored;
-        /// The generation in which it got that.
+        /// The generation in which the member received `owned_partitions`.
         generation_id: i32 = -1, in 2.., else ignored;
-        /// The rack it stands in.
+        /// The rack id.
         rack_id: Option<&'a str>, in 3.., else ignored;
     }
 
-    /// What a member is given.
+    /// A classic consumer's assignment.
     struct ConsumerProtocolAssignment<'a> {
-        /// The partitions.
+        /// The partition indexes.
         assigned_partitions: Vec<ConsumerProtocolPartitions<'a>>, in 0.., capped Topics;
-        /// What its assignor wants to tell it.
+        /// Opaque data from the leader's assignor.
         user_data: Option<&'a [u8]>, in 0..;
     }
 
     /// Partitions of one topic.
     struct ConsumerProtocolPartitions<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 }
@@ -57,18 +58,18 @@ fn read<'a, T: Wire<'a>>(bytes: &'a [u8]) -> Result<(i16, T), DecodeError> {
 }
 
 impl<'a> ConsumerProtocolSubscription<'a> {
-    /// Reads what a member sent; gives the version, too, because it must be answered in that.
+    /// Decodes a subscription. Also returns its version, which the assignment must use.
     ///
     /// # Errors
-    /// It is cut off, or no subscription.
+    /// Fails if `bytes` is truncated or malformed.
     pub fn read(bytes: &'a [u8]) -> Result<(i16, Self), DecodeError> {
         read(bytes)
     }
 
-    /// Appends what a member tells of itself, in the version it speaks.
+    /// Appends the subscription, encoded in version `number`.
     ///
     /// # Errors
-    /// A name or a list is longer than the format can say.
+    /// Fails if a string or array exceeds the format's length limit.
     pub fn write(&self, number: i16, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         number.encode(into, plain(0))?;
         self.encode(into, plain(number))
@@ -76,18 +77,18 @@ impl<'a> ConsumerProtocolSubscription<'a> {
 }
 
 impl<'a> ConsumerProtocolAssignment<'a> {
-    /// Reads what a leader gave.
+    /// Decodes an assignment written by a group leader.
     ///
     /// # Errors
-    /// It is cut off, or no assignment.
+    /// Fails if `bytes` is truncated or malformed.
     pub fn read(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         read(bytes).map(|(_version, assignment)| assignment)
     }
 
-    /// Appends what a member is given, in the version it speaks.
+    /// Appends the assignment, encoded in version `number`.
     ///
     /// # Errors
-    /// A name or a list is longer than the format can say.
+    /// Fails if a string or array exceeds the format's length limit.
     pub fn write(&self, number: i16, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         number.encode(into, plain(0))?;
         self.encode(into, plain(number))
@@ -139,7 +140,7 @@ mod tests {
         let newest: &[&[u8]] = &[owned, b"\0\0\0\x09", b"\0\x02r1"];
         let rack = Some("r1".to_owned());
         assert_eq!(read(&with(3, newest)), (3, held.clone(), 9, rack.clone()));
-        // One of a later version, and all that is added in it.
+        // A future version: its extra fields are ignored.
         assert_eq!(read(&with(9, &[&newest.concat(), b"more"])), (3, held, 9, rack));
     }
 

@@ -1,47 +1,48 @@
-//! CreateAcls (key 30): add rules that say who may do what.
+//! CreateAcls (key 30): creates ACLs.
 //!
-//! Served in versions 1 to 3. 2 flexible; 3 rules about users.
+//! Supports versions 1 to 3. Changes: v2 flexible; v3 the user resource type.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Rules to add.
+    /// The CreateAcls request.
     struct CreateAclsRequest<'a> {
-        /// One entry for each rule.
+        /// One entry for each ACL.
         creations: Vec<AclCreation<'a>>, in 0..;
     }
 
-    /// One rule. `metadata::acl` says what the numbers stand for.
+    /// An ACL to create. `metadata::acl` defines the numeric codes.
     struct AclCreation<'a> {
-        /// The kind of resource it is about.
+        /// The resource type.
         resource_type: i8, in 0..;
-        /// The resource's name, or how names begin.
+        /// The resource name or prefix.
         resource_name: &'a str, in 0..;
-        /// Whether the name is meant literally, or as a prefix.
+        /// The pattern type: literal or prefixed.
         resource_pattern_type: i8 = 3, in 1..;
-        /// Whom it is about, such as `User:alice`.
+        /// The principal, such as `User:alice`.
         principal: &'a str, in 0..;
-        /// Where they connect from, or `*`.
+        /// The client host, or `*` for any.
         host: &'a str, in 0..;
-        /// What they want to do.
+        /// The ACL operation.
         operation: i8, in 0..;
-        /// Whether they may.
+        /// The permission type, such as allow or deny.
         permission_type: i8, in 0..;
     }
 
-    /// What became of each rule.
+    /// The CreateAcls response.
     struct CreateAclsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// One entry for each rule.
+        /// One entry for each ACL.
         results: Vec<AclCreationResult<'a>>, in 0..;
     }
 
-    /// What became of one rule.
+    /// The result for one ACL.
     struct AclCreationResult<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

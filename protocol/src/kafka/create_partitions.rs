@@ -1,51 +1,52 @@
-//! CreatePartitions (key 37): give topics more partitions.
+//! CreatePartitions (key 37): adds partitions to topics.
 //!
-//! Served in versions 0 to 3. 2 flexible; 3 quotas (KIP-599).
+//! Supports versions 0 to 3. Changes: v2 flexible; v3 quotas (KIP-599).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Topics that shall have more partitions.
+    /// The CreatePartitions request.
     struct CreatePartitionsRequest<'a> {
         /// One entry for each topic.
         topics: Vec<CreatePartitionsTopic<'a>>, in 0.., capped Topics;
-        /// How long the broker may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32, in 0..;
-        /// Check the request and change nothing.
+        /// Whether to validate the request without applying it.
         validate_only: bool, in 0..;
     }
 
-    /// One topic.
+    /// One topic in the CreatePartitions request.
     struct CreatePartitionsTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// How many partitions it shall have in all.
+        /// The new total partition count.
         count: i32, in 0..;
-        /// Where the new ones shall be, in order; null if the broker may choose.
+        /// The replica assignments of the new partitions, in order; null for automatic assignment.
         assignments: Option<Vec<CreatePartitionsAssignment>>, in 0..;
     }
 
-    /// Where one new partition shall be.
+    /// The replica assignment of one new partition.
     struct CreatePartitionsAssignment {
-        /// The brokers that shall hold a copy, the preferred leader first.
+        /// The replicas' broker ids, preferred leader first.
         broker_ids: Vec<i32>, in 0..;
     }
 
-    /// What became of each topic.
+    /// The CreatePartitions response.
     struct CreatePartitionsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each topic.
         results: Vec<CreatePartitionsTopicResult<'a>>, in 0.., capped Topics;
     }
 
-    /// What became of one topic.
+    /// One topic in the CreatePartitions response.
     struct CreatePartitionsTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

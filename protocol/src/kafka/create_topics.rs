@@ -8,84 +8,86 @@ use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Topics to create.
+    /// The CreateTopics request.
     struct CreateTopicsRequest<'a> {
         /// One entry for each topic.
         topics: Vec<CreatableTopic<'a>>, in 0.., capped Topics;
-        /// How long the broker may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 = 60000, in 0..;
-        /// Check the request and change nothing.
+        /// Whether to validate the request without applying it.
         validate_only: bool, in 1..;
     }
 
     /// One topic to create.
     struct CreatableTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// How many partitions; -1 for the default or if `assignments` says it.
+        /// The partition count; -1 for the default or if `assignments` is set.
         num_partitions: i32, in 0..;
-        /// How many copies; -1 for the default or if `assignments` says it.
+        /// The replication factor; -1 for the default or if `assignments` is set.
         replication_factor: i16, in 0..;
-        /// Where each partition shall be; empty if the broker may choose.
+        /// The replica assignment of each partition; empty for automatic assignment.
         assignments: Vec<CreatableReplicaAssignment>, in 0..;
         /// One entry for each setting.
         configs: Vec<CreatableTopicConfig<'a>>, in 0..;
     }
 
-    /// Where one partition shall be.
+    /// The replica assignment of one partition.
     struct CreatableReplicaAssignment {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The brokers that shall hold a copy, the preferred leader first.
+        /// The replicas' broker ids, preferred leader first.
         broker_ids: Vec<i32>, in 0..;
     }
 
     /// One setting of a new topic.
     struct CreatableTopicConfig<'a> {
-        /// The setting.
+        /// The setting's name.
         name: &'a str, in 0..;
-        /// Its value.
+        /// The setting's value.
         value: Option<&'a str>, in 0..;
     }
 
-    /// What became of each topic.
+    /// The CreateTopics response.
     struct CreateTopicsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 2.., else ignored;
         /// One entry for each topic.
         topics: Vec<CreatableTopicResult<'a>>, in 0.., capped Topics;
     }
 
-    /// What became of one topic.
+    /// One topic in the CreateTopics response.
     struct CreatableTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 7.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 1.., else ignored;
-        /// How many partitions, or -1.
+        /// The partition count, or -1.
         num_partitions: i32 = -1, in 5.., else ignored;
-        /// How many copies of each, or -1.
+        /// The replication factor, or -1.
         replication_factor: i16 = -1, in 5.., else ignored;
         /// One entry for each setting.
         configs: Option<Vec<CreatableTopicConfigs<'a>>>, in 5.., else ignored;
     } tagged {
-        /// Why `configs` is missing, if it is.
+        /// The error that prevented returning `configs`, if any.
         0 => topic_config_error_code: ErrorCode, in 5.., else ignored;
     }
 
     /// One setting of the topic as created.
     struct CreatableTopicConfigs<'a> {
-        /// The setting.
+        /// The setting's name.
         name: &'a str, in 5..;
-        /// Its value.
+        /// The setting's value.
         value: Option<&'a str>, in 5..;
-        /// Whether it cannot be changed while the broker runs.
+        /// Whether the setting is read-only at runtime.
         read_only: bool, in 5..;
-        /// Where the value comes from: 1 topic, 2 broker, 3 whole cluster, 4 the broker's own file, 5 the default.
+        /// The config source: 1 topic, 2 dynamic broker, 3 dynamic cluster-wide default, 4 static
+        /// broker file, 5 default.
         config_source: i8 = -1, in 5.., else ignored;
         /// Whether the value is a secret and therefore left out.
         is_sensitive: bool, in 5..;

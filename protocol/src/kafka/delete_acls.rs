@@ -1,71 +1,72 @@
-//! DeleteAcls (key 31): remove rules that say who may do what.
+//! DeleteAcls (key 31): deletes ACLs.
 //!
-//! Served in versions 1 to 3. 2 flexible; 3 rules about users.
+//! Supports versions 1 to 3. Changes: v2 flexible; v3 the user resource type.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which rules to remove.
+    /// The DeleteAcls request.
     struct DeleteAclsRequest<'a> {
-        /// All that fit one of these go.
+        /// ACLs that match any of these filters are deleted.
         filters: Vec<DeleteAclsFilter<'a>>, in 0..;
     }
 
-    /// Some rules. `metadata::acl` says what the numbers stand for.
+    /// An ACL filter. `metadata::acl` defines the numeric codes.
     struct DeleteAclsFilter<'a> {
-        /// The kind of resource they are about.
+        /// The resource type to match.
         resource_type_filter: i8, in 0..;
         /// The resource's name; null for any.
         resource_name_filter: Option<&'a str>, in 0..;
-        /// How the name is meant.
+        /// The pattern type to match.
         pattern_type_filter: i8 = 3, in 1..;
-        /// Whom they are about; null for anybody.
+        /// The principal to match; null for any.
         principal_filter: Option<&'a str>, in 0..;
-        /// Where those connect from; null for anywhere.
+        /// The host to match; null for any.
         host_filter: Option<&'a str>, in 0..;
-        /// What they want to do.
+        /// The ACL operation.
         operation: i8, in 0..;
-        /// Whether they may.
+        /// The permission type, such as allow or deny.
         permission_type: i8, in 0..;
     }
 
-    /// What was removed.
+    /// The DeleteAcls response.
     struct DeleteAclsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each filter.
         filter_results: Vec<DeleteAclsFilterResult<'a>>, in 0..;
     }
 
-    /// What one filter removed.
+    /// The deletion result for one filter.
     struct DeleteAclsFilterResult<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The rules that fit it.
+        /// The ACLs that matched the filter.
         matching_acls: Vec<DeleteAclsMatchingAcl<'a>>, in 0..;
     }
 
-    /// A rule that was to go.
+    /// An ACL that matched a delete filter.
     struct DeleteAclsMatchingAcl<'a> {
-        /// Why it is still there, if it is.
+        /// The error that prevented deleting this ACL, or `NONE`.
         error_code: ErrorCode, in 0..;
-        /// The same, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The kind of resource it was about.
+        /// The resource type.
         resource_type: i8, in 0..;
-        /// The resource's name, or how names begin.
+        /// The resource name or prefix.
         resource_name: &'a str, in 0..;
-        /// Whether the name was meant literally, or as a prefix.
+        /// The pattern type: literal or prefixed.
         pattern_type: i8 = 3, in 1..;
-        /// Whom it was about.
+        /// The principal.
         principal: &'a str, in 0..;
-        /// Where they connect from, or `*`.
+        /// The client host, or `*` for any.
         host: &'a str, in 0..;
-        /// What they wanted to do.
+        /// The ACL operation.
         operation: i8, in 0..;
-        /// Whether they might.
+        /// The permission type, such as allow or deny.
         permission_type: i8, in 0..;
     }
 }

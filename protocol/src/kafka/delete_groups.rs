@@ -1,31 +1,32 @@
-//! DeleteGroups (key 42): forget groups that have no members.
+//! DeleteGroups (key 42): deletes empty groups.
 //!
-//! Served in versions 0 to 3. 2 flexible; 3 why a group could not be deleted (KIP-1331).
+//! Supports versions 0 to 3. Changes: v2 flexible; v3 error message (KIP-1331).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Groups to forget.
+    /// The DeleteGroups request.
     struct DeleteGroupsRequest<'a> {
-        /// The groups.
+        /// The group ids.
         groups_names: Vec<&'a str>, in 0.., capped Groups;
     }
 
-    /// What became of each group.
+    /// The DeleteGroups response.
     struct DeleteGroupsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
         results: Vec<DeletableGroupResult<'a>>, in 0.., capped Groups;
     }
 
-    /// What became of one group.
+    /// One group in the DeleteGroups response.
     struct DeletableGroupResult<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 3.., else ignored;
     }
 }

@@ -1,57 +1,58 @@
-//! DeleteRecords (key 21): raise the log start offset.
+//! DeleteRecords (key 21): advances the log start offset of partitions.
 //!
-//! Served in versions 0 to 2. 2 flexible.
+//! Supports versions 0 to 2. Changes: v2 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Records to delete from the front of their partitions.
+    /// The DeleteRecords request.
     struct DeleteRecordsRequest<'a> {
         /// One entry for each topic.
         topics: Vec<DeleteRecordsTopic<'a>>, in 0.., capped Topics;
-        /// How long the broker may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32, in 0..;
     }
 
-    /// One topic's share.
+    /// One topic in the DeleteRecords request.
     struct DeleteRecordsTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<DeleteRecordsPartition>, in 0.., capped Partitions;
     }
 
-    /// One partition's share.
+    /// One partition in the DeleteRecords request.
     struct DeleteRecordsPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// Everything below goes; -1 stands for the high watermark.
+        /// Records below this offset are deleted; -1 means the high watermark.
         offset: i64, in 0..;
     }
 
-    /// Where the partitions begin now.
+    /// The DeleteRecords response.
     struct DeleteRecordsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each topic.
         topics: Vec<DeleteRecordsTopicResult<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's answers.
+    /// One topic in the DeleteRecords response.
     struct DeleteRecordsTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<DeleteRecordsPartitionResult>, in 0.., capped Partitions;
     }
 
-    /// One partition's answer.
+    /// One partition in the DeleteRecords response.
     struct DeleteRecordsPartitionResult {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The largest log start of its live replicas, or -1.
+        /// The partition's low watermark (log start offset across its live replicas), or -1.
         low_watermark: i64, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
     }
 }

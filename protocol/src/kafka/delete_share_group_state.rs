@@ -1,54 +1,55 @@
-//! DeleteShareGroupState (key 86): how far a share group has come in partitions is to be forgotten. Between brokers only.
+//! DeleteShareGroupState (key 86): deletes share-partition state from the share coordinator
+//! (inter-broker only).
 //!
-//! Served in version 0, which is flexible.
+//! Supports version 0, which is flexible.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// States to forget.
+    /// The DeleteShareGroupState request.
     struct DeleteShareGroupStateRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
         /// One entry for each topic.
         topics: Vec<DeleteStateTopic>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the DeleteShareGroupState request.
     struct DeleteStateTopic {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<DeleteStatePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the DeleteShareGroupState request.
     struct DeleteStatePartition {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
     }
 
-    /// What became of it.
+    /// The DeleteShareGroupState response.
     struct DeleteShareGroupStateResponse<'a> {
         /// One entry for each topic.
         results: Vec<DeleteStateResult<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the DeleteShareGroupState response.
     struct DeleteStateResult<'a> {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<DeleteStatePartitionResult<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the DeleteShareGroupState response.
     struct DeleteStatePartitionResult<'a> {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

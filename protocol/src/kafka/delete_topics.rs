@@ -6,41 +6,42 @@ use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Topics to delete.
+    /// The DeleteTopics request.
     struct DeleteTopicsRequest<'a> {
         /// One entry for each topic.
         topics: Vec<DeleteTopicState<'a>>, in 6.., capped Topics;
         /// The topics, by name.
         topic_names: Vec<&'a str>, in 0..=5, capped Topics, else ignored;
-        /// How long the broker may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32, in 0..;
     }
 
     /// One topic to delete, by name or by id.
     struct DeleteTopicState<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: Option<&'a str>, in 6..;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 6..;
     }
 
-    /// What became of each topic.
+    /// The DeleteTopics response.
     struct DeleteTopicsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
         /// One entry for each topic.
         responses: Vec<DeletableTopicResult<'a>>, in 0.., capped Topics;
     }
 
-    /// What became of one topic.
+    /// One topic in the DeleteTopics response.
     struct DeletableTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: Option<&'a str>, in 0.., nullable 6..;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 6.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 5.., else ignored;
     }
 }

@@ -1,61 +1,62 @@
-//! DescribeAcls (key 29): list the rules that say who may do what.
+//! DescribeAcls (key 29): lists ACLs.
 //!
-//! Served in versions 1 to 3. 2 flexible; 3 rules about users.
+//! Supports versions 1 to 3. Changes: v2 flexible; v3 the user resource type.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which rules? `metadata::acl` says what the numbers stand for.
+    /// The DescribeAcls request: an ACL filter. `metadata::acl` defines the numeric codes.
     struct DescribeAclsRequest<'a> {
-        /// The kind of resource they are about.
+        /// The resource type to match.
         resource_type_filter: i8, in 0..;
         /// The resource's name; null for any.
         resource_name_filter: Option<&'a str>, in 0..;
-        /// How the name is meant.
+        /// The pattern type to match.
         pattern_type_filter: i8 = 3, in 1..;
-        /// Whom they are about; null for anybody.
+        /// The principal to match; null for any.
         principal_filter: Option<&'a str>, in 0..;
-        /// Where those connect from; null for anywhere.
+        /// The host to match; null for any.
         host_filter: Option<&'a str>, in 0..;
-        /// What they want to do.
+        /// The ACL operation.
         operation: i8, in 0..;
-        /// Whether they may.
+        /// The permission type, such as allow or deny.
         permission_type: i8, in 0..;
     }
 
-    /// The rules.
+    /// The DescribeAcls response.
     struct DescribeAclsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// One entry for each resource that rules are about.
+        /// One entry for each resource with matching ACLs.
         resources: Vec<DescribeAclsResource<'a>>, in 0..;
     }
 
-    /// A resource and its rules.
+    /// A resource and its ACLs.
     struct DescribeAclsResource<'a> {
-        /// The kind of resource.
+        /// The resource type.
         resource_type: i8, in 0..;
-        /// Its name, or how names begin.
+        /// The resource name or prefix.
         resource_name: &'a str, in 0..;
-        /// Whether the name is meant literally, or as a prefix.
+        /// The pattern type: literal or prefixed.
         pattern_type: i8 = 3, in 1..;
-        /// One entry for each rule.
+        /// One entry for each ACL.
         acls: Vec<AclDescription<'a>>, in 0..;
     }
 
-    /// One rule about a resource.
+    /// One ACL entry of a resource.
     struct AclDescription<'a> {
-        /// Whom it is about.
+        /// The principal.
         principal: &'a str, in 0..;
-        /// Where they connect from, or `*`.
+        /// The client host, or `*` for any.
         host: &'a str, in 0..;
-        /// What they want to do.
+        /// The ACL operation.
         operation: i8, in 0..;
-        /// Whether they may.
+        /// The permission type, such as allow or deny.
         permission_type: i8, in 0..;
     }
 }

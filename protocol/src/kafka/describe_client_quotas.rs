@@ -1,61 +1,62 @@
-//! DescribeClientQuotas (key 48): list how much users, clients and addresses may take (KIP-546).
+//! DescribeClientQuotas (key 48): lists the quotas of users, client ids and IP addresses (KIP-546).
 //!
-//! Served in versions 0 and 1. 1 flexible.
+//! Supports versions 0 and 1. Changes: v1 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Whose quotas?
+    /// The DescribeClientQuotas request.
     struct DescribeClientQuotasRequest<'a> {
-        /// What they have to fit, all of it.
+        /// The filter components, all of which must match.
         components: Vec<ComponentData<'a>>, in 0..;
-        /// Leave out those that name something else as well.
+        /// Whether to exclude entities that have components not named in the filter.
         strict: bool, in 0..;
     }
 
-    /// One thing that is asked of whom a quota is for.
+    /// One component of a quota entity filter.
     struct ComponentData<'a> {
         /// `user`, `client-id` or `ip`.
         entity_type: &'a str, in 0..;
         /// 0 exactly the name, 1 the default, 2 any name.
         match_type: i8, in 0..;
-        /// The name, if one is meant.
+        /// The name to match, for match type 0.
         match_: Option<&'a str>, in 0..;
     }
 
-    /// The quotas.
+    /// The DescribeClientQuotas response.
     struct DescribeClientQuotasResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// One entry for each of those who have some; null if something went wrong.
+        /// One entry for each matching entity; null on error.
         entries: Option<Vec<EntryData<'a>>>, in 0..;
     }
 
-    /// Who, and how much.
+    /// A quota entity and its quota values.
     struct EntryData<'a> {
-        /// What they are known by.
+        /// The components that identify the entity.
         entity: Vec<EntityData<'a>>, in 0..;
         /// One entry for each quota.
         values: Vec<ValueData<'a>>, in 0..;
     }
 
-    /// A name of one kind.
+    /// One component of a quota entity.
     struct EntityData<'a> {
         /// `user`, `client-id` or `ip`.
         entity_type: &'a str, in 0..;
-        /// The name; null for all that have no entry of their own.
+        /// The entity name; null for the default entity.
         entity_name: Option<&'a str>, in 0..;
     }
 
     /// One quota.
     struct ValueData<'a> {
-        /// Such as `producer_byte_rate`.
+        /// The quota key, such as `producer_byte_rate`.
         key: &'a str, in 0..;
-        /// How much.
+        /// The quota value.
         value: f64, in 0..;
     }
 }

@@ -1,13 +1,13 @@
-//! DescribeCluster (key 60): the brokers and the cluster's id.
+//! DescribeCluster (key 60): describes the brokers and the cluster id.
 //!
-//! Served in versions 0 to 2, all flexible. 1 controllers as well; 2 fenced brokers.
+//! Supports versions 0 to 2, all flexible. Changes: v1 controller endpoints; v2 fenced brokers.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Who is in the cluster?
+    /// The DescribeCluster request.
     struct DescribeClusterRequest {
-        /// Whether to say what the client may do with the cluster.
+        /// Whether to include the client's authorized operations for the cluster.
         include_cluster_authorized_operations: bool, in 0..;
         /// 1 for brokers, 2 for controllers.
         endpoint_type: i8 = 1, in 1..;
@@ -15,13 +15,14 @@ crate::message! {
         include_fenced_brokers: bool, in 2..;
     }
 
-    /// Who is in the cluster.
+    /// The DescribeCluster response.
     struct DescribeClusterResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// 1 for brokers, 2 for controllers.
         endpoint_type: i8 = 1, in 1..;
@@ -31,21 +32,22 @@ crate::message! {
         controller_id: i32 = -1, in 0..;
         /// Every live broker.
         brokers: Vec<DescribeClusterBroker<'a>>, in 0..;
-        /// What the client may do with the cluster, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the cluster; `i32::MIN` if not
+        /// requested.
         cluster_authorized_operations: i32 = i32::MIN, in 0..;
     }
 
-    /// One broker.
+    /// One broker in the DescribeCluster response.
     struct DescribeClusterBroker<'a> {
-        /// The broker.
+        /// The broker id.
         broker_id: i32, in 0..;
-        /// Its host name.
+        /// The broker's host name.
         host: &'a str, in 0..;
-        /// Its port.
+        /// The broker's port.
         port: i32, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack: Option<&'a str>, in 0..;
-        /// Whether it is fenced.
+        /// Whether the broker is fenced.
         is_fenced: bool, in 2..;
     }
 }

@@ -5,67 +5,70 @@
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Whose settings are wanted.
+    /// The DescribeConfigs request.
     struct DescribeConfigsRequest<'a> {
         /// One entry for each resource.
         resources: Vec<DescribeConfigsResource<'a>>, in 0..;
-        /// Whether to list the values that were overruled, too.
+        /// Whether to include synonyms, including overridden values.
         include_synonyms: bool, in 1.., else ignored;
-        /// Whether to explain each setting.
+        /// Whether to include each setting's documentation.
         include_documentation: bool, in 3..;
     }
 
-    /// One resource.
+    /// One resource in the DescribeConfigs request.
     struct DescribeConfigsResource<'a> {
         /// The kind of resource: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8, in 0..;
-        /// Its name: a topic, a broker's number, a group.
+        /// The resource name: a topic name, broker id or group id.
         resource_name: &'a str, in 0..;
         /// The settings wanted; null for all.
         configuration_keys: Option<Vec<&'a str>>, in 0..;
     }
 
-    /// The settings.
+    /// The DescribeConfigs response.
     struct DescribeConfigsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each resource.
         results: Vec<DescribeConfigsResult<'a>>, in 0..;
     }
 
-    /// One resource's settings.
+    /// One resource in the DescribeConfigs response.
     struct DescribeConfigsResult<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// The kind of resource: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8, in 0..;
-        /// Its name: a topic, a broker's number, a group.
+        /// The resource name: a topic name, broker id or group id.
         resource_name: &'a str, in 0..;
         /// One entry for each setting.
         configs: Vec<DescribeConfigsResourceResult<'a>>, in 0..;
     }
 
-    /// One setting.
+    /// One setting in the DescribeConfigs response.
     struct DescribeConfigsResourceResult<'a> {
-        /// The setting.
+        /// The setting's name.
         name: &'a str, in 0..;
-        /// Its value.
+        /// The setting's value.
         value: Option<&'a str>, in 0..;
-        /// Whether it cannot be changed while the broker runs.
+        /// Whether the setting is read-only at runtime.
         read_only: bool, in 0..;
         /// Whether the value is inherited or built in, rather than set for this resource.
         is_default: bool, in 0..=0, else ignored;
-        /// Where the value comes from: 1 topic, 2 broker, 3 whole cluster, 4 the broker's own file, 5 the default.
+        /// The config source: 1 topic, 2 dynamic broker, 3 dynamic cluster-wide default, 4 static
+        /// broker file, 5 default.
         config_source: i8 = -1, in 1.., else ignored;
         /// Whether the value is a secret and therefore left out.
         is_sensitive: bool, in 0..;
-        /// Every value that is set for it, the one in force first.
+        /// All values configured for the setting, in order of precedence.
         synonyms: Vec<DescribeConfigsSynonym<'a>>, in 1..;
-        /// What kind of value: 1 boolean, 2 string, 3 i32, 4 i16, 5 i64, 6 f64, 7 list, 8 class, 9 password.
+        /// The value type: 1 boolean, 2 string, 3 i32, 4 i16, 5 i64, 6 f64, 7 list, 8 class, 9
+        /// password.
         config_type: i8, in 3.., else ignored;
-        /// What it does.
+        /// The setting's documentation.
         documentation: Option<&'a str>, in 3.., else ignored;
     }
 
@@ -73,7 +76,7 @@ crate::message! {
     struct DescribeConfigsSynonym<'a> {
         /// The name under which it is set.
         name: &'a str, in 1..;
-        /// Its value.
+        /// The setting's value.
         value: Option<&'a str>, in 1..;
         /// Where this value comes from, as in `config_source`.
         source: i8, in 1..;

@@ -1,60 +1,63 @@
-//! DescribeGroups (key 15): the state and the members of classic groups.
+//! DescribeGroups (key 15): describes the state and members of classic groups.
 //!
-//! Served in versions 0 to 6. 1 throttle time; 3 authorized operations; 4 static members (KIP-345); 5 flexible;
-//! 6 error message, and an error for a group that is not there (KIP-1043).
+//! Supports versions 0 to 6. Changes: v1 throttle time; v3 authorized operations; v4 static members
+//! (KIP-345); v5 flexible; v6 error message, and an error for an unknown group (KIP-1043).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Groups to describe.
+    /// The DescribeGroups request.
     struct DescribeGroupsRequest<'a> {
-        /// The groups.
+        /// The group ids.
         groups: Vec<&'a str>, in 0.., capped Groups;
-        /// Whether to say what the client may do with them.
+        /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 3..;
     }
 
-    /// The groups.
+    /// The DescribeGroups response.
     struct DescribeGroupsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
         /// One entry for each group.
         groups: Vec<DescribedGroup<'a>>, in 0.., capped Groups;
     }
 
-    /// One group.
+    /// One group in the DescribeGroups response.
     struct DescribedGroup<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 6.., else ignored;
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// Its state: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable` or `Dead`.
+        /// The group state: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable` or
+        /// `Dead`.
         group_state: &'a str, in 0..;
-        /// What kind of group it is.
+        /// The group's protocol type.
         protocol_type: &'a str, in 0..;
-        /// The protocol of its generation, if it is stable.
+        /// The selected protocol, if the group is stable.
         protocol_data: &'a str, in 0..;
-        /// Its members.
+        /// The group's members.
         members: Vec<DescribedGroupMember<'a>>, in 0..;
-        /// What the client may do with it, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the group; `i32::MIN` if not
+        /// requested.
         authorized_operations: i32 = i32::MIN, in 3.., else ignored;
     }
 
-    /// One member.
+    /// One member in the DescribeGroups response.
     struct DescribedGroupMember<'a> {
-        /// Its id.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 4.., else ignored;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// What it sent for the chosen protocol, if the group is stable.
+        /// The member's metadata for the selected protocol, if the group is stable.
         member_metadata: &'a [u8], in 0..;
-        /// Its share of the work, if the group is stable.
+        /// The member's assignment, if the group is stable.
         member_assignment: &'a [u8], in 0..;
     }
 }

@@ -1,65 +1,66 @@
-//! DescribeProducers (key 61): the idempotent and transactional producers that partitions remember (KIP-664).
+//! DescribeProducers (key 61): describes the active producers of partitions (KIP-664).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Whose producers are wanted.
+    /// The DescribeProducers request.
     struct DescribeProducersRequest<'a> {
         /// One entry for each topic.
         topics: Vec<TopicRequest<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the DescribeProducers request.
     struct TopicRequest<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// Its partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// The idempotent producers that partitions remember.
+    /// The DescribeProducers response.
     struct DescribeProducersResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each topic.
         topics: Vec<TopicResponse<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the DescribeProducers response.
     struct TopicResponse<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<PartitionResponse<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the DescribeProducers response.
     struct PartitionResponse<'a> {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// Its producers.
+        /// The partition's active producers.
         active_producers: Vec<ProducerState>, in 0..;
     }
 
     /// One producer.
     struct ProducerState {
-        /// The producer, or -1.
+        /// The producer id, or -1.
         producer_id: i64, in 0..;
-        /// Its epoch, or -1.
+        /// The producer epoch, or -1.
         producer_epoch: i32, in 0..;
-        /// The sequence of its last record, or -1.
+        /// The sequence number of the producer's last record, or -1.
         last_sequence: i32 = -1, in 0..;
-        /// The timestamp of its last batch, or -1.
+        /// The timestamp of the producer's last batch, or -1.
         last_timestamp: i64 = -1, in 0..;
-        /// The epoch of the transaction's home that wrote the last marker.
+        /// The epoch of the transaction coordinator that wrote the last marker.
         coordinator_epoch: i32, in 0..;
-        /// Where its open transaction begins, or -1.
+        /// The first offset of the producer's open transaction, or -1.
         current_txn_start_offset: i64 = -1, in 0..;
     }
 }

@@ -1,12 +1,13 @@
-//! DescribeTopicPartitions (key 75): topics in pages, with eligible leader replicas (KIP-966).
+//! DescribeTopicPartitions (key 75): describes topics with pagination and eligible leader replicas
+//! (KIP-966).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Topics to describe, a page at a time.
+    /// The DescribeTopicPartitions request.
     struct DescribeTopicPartitionsRequest<'a> {
         /// One entry for each topic.
         topics: Vec<TopicRequest<'a>>, in 0.., capped Topics;
@@ -16,23 +17,24 @@ crate::message! {
         cursor: Option<Cursor<'a>>, in 0..;
     }
 
-    /// One topic.
+    /// One topic in the DescribeTopicPartitions request.
     struct TopicRequest<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
     }
 
     /// Where a page begins.
     struct Cursor<'a> {
-        /// The topic.
+        /// The topic name.
         topic_name: &'a str, in 0..;
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
     }
 
-    /// One page of topics.
+    /// The DescribeTopicPartitions response.
     struct DescribeTopicPartitionsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each topic.
         topics: Vec<DescribeTopicPartitionsResponseTopic<'a>>, in 0.., capped Topics;
@@ -40,41 +42,42 @@ crate::message! {
         next_cursor: Option<Cursor<'a>>, in 0..;
     }
 
-    /// One topic.
+    /// One topic in the DescribeTopicPartitions response.
     struct DescribeTopicPartitionsResponseTopic<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The topic, by name.
+        /// The topic name.
         name: Option<&'a str>, in 0..;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// Whether the topic belongs to the system itself.
+        /// Whether the topic is internal.
         is_internal: bool, in 0..;
         /// One entry for each partition.
         partitions: Vec<DescribeTopicPartitionsResponsePartition>, in 0.., capped Partitions;
-        /// What the client may do with the topic, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the topic; `i32::MIN` if not
+        /// requested.
         topic_authorized_operations: i32 = i32::MIN, in 0..;
     }
 
-    /// One partition.
+    /// One partition in the DescribeTopicPartitions response.
     struct DescribeTopicPartitionsResponsePartition {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The leading broker, or -1.
+        /// The leader's broker id, or -1.
         leader_id: i32, in 0..;
         /// The leader's epoch, or -1.
         leader_epoch: i32 = -1, in 0..;
-        /// The brokers that hold a copy.
+        /// The broker ids of all replicas.
         replica_nodes: Vec<i32>, in 0..;
-        /// Those of them that are in sync.
+        /// The in-sync replicas.
         isr_nodes: Vec<i32>, in 0..;
-        /// Brokers outside the in-sync set that may still lead without loss (KIP-966).
+        /// Replicas outside the ISR that can become leader without data loss (KIP-966).
         eligible_leader_replicas: Option<Vec<i32>>, in 0..;
-        /// Brokers that might lead if none of those comes back.
+        /// The last known eligible leader replicas, used if no eligible replica returns.
         last_known_elr: Option<Vec<i32>>, in 0..;
-        /// Those of them that are not running.
+        /// The offline replicas.
         offline_replicas: Vec<i32>, in 0..;
     }
 }

@@ -1,19 +1,20 @@
-//! DescribeTransactions (key 65): where transactions stand (KIP-664).
+//! DescribeTransactions (key 65): describes the state of transactions (KIP-664).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which transactions to describe.
+    /// The DescribeTransactions request.
     struct DescribeTransactionsRequest<'a> {
-        /// Their transactional ids.
+        /// The transactional ids to describe.
         transactional_ids: Vec<&'a str>, in 0.., capped Groups;
     }
 
-    /// Where they stand.
+    /// The DescribeTransactions response.
     struct DescribeTransactionsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each transactional id.
         transaction_states: Vec<TransactionState<'a>>, in 0.., capped Groups;
@@ -21,29 +22,29 @@ crate::message! {
 
     /// One transactional id.
     struct TransactionState<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// The transactional id.
         transactional_id: &'a str, in 0..;
-        /// Kafka's word for where it stands.
+        /// The transaction state, by its Kafka name.
         transaction_state: &'a str, in 0..;
-        /// After how long its transactions are aborted, in milliseconds.
+        /// The transaction timeout, in milliseconds.
         transaction_timeout_ms: i32, in 0..;
-        /// When the transaction began, in milliseconds since 1970, or -1.
+        /// When the transaction began, in milliseconds since the Unix epoch, or -1.
         transaction_start_time_ms: i64, in 0..;
-        /// Its producer.
+        /// The producer id.
         producer_id: i64, in 0..;
         /// The producer's epoch.
         producer_epoch: i16, in 0..;
-        /// What it writes to, without what has its marker.
+        /// The partitions in the transaction, excluding those whose marker is already written.
         topics: Vec<TopicData<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's partitions.
+    /// One topic in the DescribeTransactions response.
     struct TopicData<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 }

@@ -1,41 +1,42 @@
-//! DescribeUserScramCredentials (key 50): which credentials users have (KIP-554).
+//! DescribeUserScramCredentials (key 50): describes users' SCRAM credentials (KIP-554).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Whose credentials are wanted.
+    /// The DescribeUserScramCredentials request.
     struct DescribeUserScramCredentialsRequest<'a> {
         /// The users; all of them if there is no list, or an empty one.
         users: Option<Vec<UserName<'a>>>, in 0..;
     }
 
-    /// One user.
+    /// One user in the DescribeUserScramCredentials request.
     struct UserName<'a> {
-        /// Its name.
+        /// The name.
         name: &'a str, in 0..;
     }
 
-    /// The credentials, without their secrets.
+    /// The DescribeUserScramCredentials response.
     struct DescribeUserScramCredentialsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong with all of it, if anything.
+        /// The top-level error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The same for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// One entry for each user.
         results: Vec<DescribeUserScramCredentialsResult<'a>>, in 0..;
     }
 
-    /// One user.
+    /// One user in the DescribeUserScramCredentials response.
     struct DescribeUserScramCredentialsResult<'a> {
-        /// Its name.
+        /// The user name.
         user: &'a str, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The same for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// One entry for each mechanism.
         credential_infos: Vec<CredentialInfo>, in 0..;
@@ -45,7 +46,7 @@ crate::message! {
     struct CredentialInfo {
         /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
         mechanism: i8, in 0..;
-        /// How often the password was hashed.
+        /// The PBKDF2 iteration count.
         iterations: i32, in 0..;
     }
 }

@@ -1,53 +1,54 @@
-//! ElectLeaders (key 43): have leaders elected, the preferred ones or any that live.
+//! ElectLeaders (key 43): triggers preferred or unclean leader elections.
 //!
-//! Served in versions 0 to 2. 1 unclean elections (KIP-460); 2 flexible.
+//! Supports versions 0 to 2. Changes: v1 unclean elections (KIP-460); v2 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Elections to hold.
+    /// The ElectLeaders request.
     struct ElectLeadersRequest<'a> {
-        /// 0 for the preferred replica, 1 for any that lives if nobody leads.
+        /// 0 for a preferred election; 1 for an unclean election of a leaderless partition.
         election_type: i8, in 1..;
-        /// Of which partitions; null for all of them.
+        /// The partitions to elect leaders for; null for all.
         topic_partitions: Option<Vec<TopicPartitions<'a>>>, in 0.., capped Topics;
         /// How long to wait for the elections, in milliseconds.
         timeout_ms: i32 = 60000, in 0..;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the ElectLeaders request.
     struct TopicPartitions<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str, in 0..;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// What came of them.
+    /// The ElectLeaders response.
     struct ElectLeadersResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong with the whole request, if anything.
+        /// The top-level error code, or `NONE` on success.
         error_code: ErrorCode, in 1..;
         /// One entry for each topic.
         replica_election_results: Vec<ReplicaElectionResult<'a>>, in 0.., capped Topics;
     }
 
-    /// What came of the elections of one topic.
+    /// The election results of one topic.
     struct ReplicaElectionResult<'a> {
-        /// The topic.
+        /// The topic name.
         topic: &'a str, in 0..;
         /// One entry for each partition.
         partition_result: Vec<PartitionResult<'a>>, in 0.., capped Partitions;
     }
 
-    /// What came of one election.
+    /// The election result of one partition.
     struct PartitionResult<'a> {
-        /// The partition.
+        /// The partition index.
         partition_id: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

@@ -1,32 +1,33 @@
-//! EndTxn (key 26): a transaction is committed or aborted.
+//! EndTxn (key 26): commits or aborts a transaction.
 //!
-//! Served in versions 0 to 5. 2 fencing has its own error; 3 flexible; 4 abortable errors; 5 each transaction has an epoch
-//! of its own, and the answer brings the next one (KIP-890).
+//! Supports versions 0 to 5. Changes: v2 `PRODUCER_FENCED`; v3 flexible; v4 abortable errors; v5
+//! epoch bump per transaction, returned in the response (KIP-890).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// How a transaction ends.
+    /// The EndTxn request.
     struct EndTxnRequest<'a> {
         /// The transactional id.
         transactional_id: &'a str, in 0..;
-        /// Its producer.
+        /// The producer id.
         producer_id: i64, in 0..;
         /// The producer's epoch.
         producer_epoch: i16, in 0..;
-        /// Whether its records count.
+        /// True to commit the transaction, false to abort it.
         committed: bool, in 0..;
     }
 
-    /// What became of it.
+    /// The EndTxn response.
     struct EndTxnResponse {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The producer of the next transaction, or -1.
+        /// The producer id for the next transaction, or -1.
         producer_id: i64 = -1, in 5.., else ignored;
-        /// Its epoch, or -1.
+        /// The producer epoch, or -1.
         producer_epoch: i16 = -1, in 5.., else ignored;
     }
 }

@@ -1,12 +1,12 @@
-//! FindCoordinator (key 10): which broker is the home of a group or a transactional id?
+//! FindCoordinator (key 10): finds the coordinating broker for a group or a transactional id.
 //!
-//! Served in versions 0 to 6. 1 transactional ids; 3 flexible; 4 many keys at once (KIP-699); 5 abortable errors
-//! (KIP-890); 6 share groups (KIP-932).
+//! Supports versions 0 to 6. Changes: v1 transactional ids; v3 flexible; v4 batched keys (KIP-699);
+//! v5 abortable errors (KIP-890); v6 share groups (KIP-932).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which broker is the home of these groups or transactions?
+    /// The FindCoordinator request.
     struct FindCoordinatorRequest<'a> {
         /// The group, transactional id or share partition.
         key: &'a str, in 0..=3;
@@ -16,37 +16,38 @@ crate::message! {
         coordinator_keys: Vec<&'a str>, in 4.., capped Groups;
     }
 
-    /// The homes.
+    /// The FindCoordinator response.
     struct FindCoordinatorResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..=3;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 1..=3, else ignored;
-        /// The broker.
+        /// The broker id.
         node_id: i32, in 0..=3;
-        /// Its host name.
+        /// The broker's host name.
         host: &'a str, in 0..=3;
-        /// Its port.
+        /// The broker's port.
         port: i32, in 0..=3;
         /// One entry for each key, since version 4.
         coordinators: Vec<Coordinator<'a>>, in 4.., capped Groups;
     }
 
-    /// The home of one key.
+    /// The coordinator for one key.
     struct Coordinator<'a> {
         /// The group, transactional id or share partition.
         key: &'a str, in 4..;
-        /// The broker.
+        /// The broker id.
         node_id: i32, in 4..;
-        /// Its host name.
+        /// The broker's host name.
         host: &'a str, in 4..;
-        /// Its port.
+        /// The broker's port.
         port: i32, in 4..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 4..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 4.., else ignored;
     }
 }

@@ -1,7 +1,8 @@
-//! The records of `__consumer_offsets`, byte for byte as Kafka writes them: lag tools read this topic themselves.
+//! The record formats of `__consumer_offsets`, byte-compatible with Kafka because lag monitoring
+//! tools read the topic directly.
 //!
-//! A key begins with two bytes that say what kind of record it is, a value with two bytes for its version. A record
-//! without a value takes back the earlier ones of its key.
+//! A key starts with a two-byte record type and a value with a two-byte version. A record with a
+//! null value is a tombstone for its key.
 
 use crate::ids::TopicId;
 use crate::reader::{DecodeError, Limits, Reader};
@@ -28,92 +29,94 @@ pub use streams::{
     StreamsGroupTargetAssignmentMetadataValue, StreamsKey,
 };
 
-/// What a record of `__consumer_offsets` is about.
+/// The key of a `__consumer_offsets` record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum GroupKey<'a> {
-    /// How far a group has read a partition: [`OffsetCommitValue`].
+    /// A committed offset: [`OffsetCommitValue`].
     Offset {
-        /// The group.
+        /// The group id.
         group: &'a str,
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str,
-        /// The partition.
+        /// The partition index.
         partition: i32,
     },
     /// A classic group and its members: [`GroupMetadataValue`].
     Group {
-        /// The group.
+        /// The group id.
         group: &'a str,
     },
     /// A KIP-848 group: [`ConsumerGroupMetadataValue`].
     ConsumerGroup {
-        /// The group.
+        /// The group id.
         group: &'a str,
     },
-    /// The topics a KIP-848 group reads: [`ConsumerGroupPartitionMetadataValue`]. Kafka 4.1 and later only delete these.
+    /// The topics that a KIP-848 group subscribes to: [`ConsumerGroupPartitionMetadataValue`].
+    /// Kafka 4.1 and later only delete these records.
     PartitionMetadata {
-        /// The group.
+        /// The group id.
         group: &'a str,
     },
     /// A member of a KIP-848 group: [`ConsumerGroupMemberMetadataValue`].
     Member {
-        /// The group.
+        /// The group id.
         group: &'a str,
-        /// The member.
+        /// The member id.
         member: &'a str,
     },
-    /// The epoch of a KIP-848 group's target: [`ConsumerGroupTargetAssignmentMetadataValue`].
+    /// The epoch of a KIP-848 group's target assignment:
+    /// [`ConsumerGroupTargetAssignmentMetadataValue`].
     Target {
-        /// The group.
+        /// The group id.
         group: &'a str,
     },
-    /// What a member shall hold: [`ConsumerGroupTargetAssignmentMemberValue`].
+    /// A member's target assignment: [`ConsumerGroupTargetAssignmentMemberValue`].
     TargetMember {
-        /// The group.
+        /// The group id.
         group: &'a str,
-        /// The member.
+        /// The member id.
         member: &'a str,
     },
-    /// What a member holds: [`ConsumerGroupCurrentMemberAssignmentValue`].
+    /// A member's current assignment: [`ConsumerGroupCurrentMemberAssignmentValue`].
     CurrentMember {
-        /// The group.
+        /// The group id.
         group: &'a str,
-        /// The member.
+        /// The member id.
         member: &'a str,
     },
     /// A share group: [`ShareGroupMetadataValue`].
     ShareGroup {
-        /// The group.
+        /// The group id.
         group: &'a str,
     },
-    /// The partitions of which a share group has read: [`ShareGroupStatePartitionMetadataValue`].
+    /// The partitions for which a share group has state: [`ShareGroupStatePartitionMetadataValue`].
     SharePartitions {
-        /// The group.
+        /// The group id.
         group: &'a str,
     },
-    /// A group of Kafka Streams.
+    /// A Kafka Streams group.
     Streams {
-        /// The group.
+        /// The group id.
         group: &'a str,
-        /// What is said of it.
+        /// The type of Streams record.
         about: StreamsKey<'a>,
     },
-    /// The topics that a regular expression found: [`ConsumerGroupRegularExpressionValue`].
+    /// The topics that a subscription regex resolved to: [`ConsumerGroupRegularExpressionValue`].
     RegularExpression {
-        /// The group.
+        /// The group id.
         group: &'a str,
-        /// The expression.
+        /// The regular expression.
         expression: &'a str,
     },
-    /// A kind of record that this build does not know; it is kept and passed over.
+    /// A record type that this release does not support; such records are retained but ignored.
     Unknown(i16),
 }
 
-/// Keys, and values before their flexible version, have plain lengths.
+/// Keys and pre-flexible values use non-compact lengths.
 const PLAIN: Version = Version { number: 0, flexible: false };
 
 impl<'a> GroupKey<'a> {
-    /// The number in front of the key.
+    /// Returns the record type that prefixes the key.
     pub const fn kind(&self) -> i16 {
         match self {
             Self::Offset { .. } => 1,
@@ -132,10 +135,10 @@ impl<'a> GroupKey<'a> {
         }
     }
 
-    /// Reads a key.
+    /// Decodes a key.
     ///
     /// # Errors
-    /// It is cut off or carries more than its kind does.
+    /// Fails if the key is truncated or has trailing bytes.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut from = Reader::new(bytes, Limits::REQUEST);
         let kind = i16::decode(&mut from, PLAIN)?;
@@ -145,7 +148,7 @@ impl<'a> GroupKey<'a> {
         let group = Wire::decode(&mut from, PLAIN)?;
         let mut text = || -> Result<&'a str, DecodeError> { Wire::decode(&mut from, PLAIN) };
         let key = match kind {
-            // Kind 0 is what kind 1 was called before 2013.
+            // Type 0 is the pre-2013 number of type 1.
             0 | 1 => {
                 let topic = text()?;
                 Self::Offset { group, topic, partition: Wire::decode(&mut from, PLAIN)? }
@@ -169,10 +172,10 @@ impl<'a> GroupKey<'a> {
         Ok(key)
     }
 
-    /// Appends the key.
+    /// Appends the encoded key.
     ///
     /// # Errors
-    /// A name is longer than the format can say.
+    /// Fails if a string exceeds the format's length limit.
     pub fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.kind().encode(into, PLAIN)?;
         match self {
@@ -205,7 +208,7 @@ impl<'a> GroupKey<'a> {
         }
     }
 
-    /// The group that the record belongs to; none if its kind is not known.
+    /// Returns the record's group id, or `None` for an unknown record type.
     pub const fn group(&self) -> Option<&'a str> {
         match self {
             Self::Offset { group, .. }
@@ -225,21 +228,21 @@ impl<'a> GroupKey<'a> {
     }
 }
 
-/// A value of the topic, which begins with its version.
+/// The value of a record in an internal topic, prefixed with its version.
 pub trait GroupValue<'a>: Wire<'a> {
     /// The newest version that can be read.
     const NEWEST: i16;
-    /// The version that is written: the newest that every reader in the field knows.
+    /// The version that is written: the newest one that all deployed readers support.
     const WRITTEN: i16;
     /// The first version with compact lengths and tags.
     const FLEXIBLE_FROM: i16;
 
-    /// Reads a value.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// It is cut off, of a version that is not known, or carries more than it should.
+    /// Fails if the value is truncated, has an unknown version, or has trailing bytes.
     fn read(bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        // What was written must be readable, whatever it is made of.
+        // Relax the memory budget: any value that was written must be readable.
         let mut from = Reader::new(bytes, Limits::RESPONSE).roomy();
         let number = i16::decode(&mut from, PLAIN)?;
         if !(0..=Self::NEWEST).contains(&number) {
@@ -251,18 +254,18 @@ pub trait GroupValue<'a>: Wire<'a> {
         Ok(value)
     }
 
-    /// Appends the value in the version that is written.
+    /// Appends the value in version [`Self::WRITTEN`].
     ///
     /// # Errors
-    /// A name or a list is longer than the format can say.
+    /// Fails if a string or array exceeds the format's length limit.
     fn write(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.write_in(Self::WRITTEN, into)
     }
 
-    /// Appends the value in another version.
+    /// Appends the value in version `number`.
     ///
     /// # Errors
-    /// As [`Self::write`].
+    /// As for [`Self::write`].
     fn write_in(&self, number: i16, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         number.encode(into, PLAIN)?;
         self.encode(into, Version { number, flexible: number >= Self::FLEXIBLE_FROM })
@@ -270,62 +273,62 @@ pub trait GroupValue<'a>: Wire<'a> {
 }
 
 crate::message! {
-    /// How far a group has read a partition.
+    /// A group's committed offset for one partition.
     struct OffsetCommitValue<'a> {
         /// The next offset to read.
         offset: i64, in 0..;
         /// The leader epoch of the last record read, or -1.
         leader_epoch: i32 = -1, in 3.., else ignored;
-        /// What the client wants to be told again.
+        /// Client-defined metadata stored with the offset.
         metadata: &'a str, in 0..;
-        /// When it was committed, in milliseconds.
+        /// The commit time, in milliseconds since the Unix epoch.
         commit_timestamp: i64, in 0..;
-        /// When it is to be forgotten, if the client said so.
+        /// The expiration time, if the client requested a retention time.
         expire_timestamp: i64 = -1, in 1..=1, else ignored;
     } tagged {
-        /// The topic, by id.
+        /// The topic id.
         0 => topic_id: TopicId, in 4.., else ignored;
     }
 
     /// A classic group and its members.
     struct GroupMetadataValue<'a> {
-        /// What kind of group it is.
+        /// The group's protocol type.
         protocol_type: &'a str, in 0..;
-        /// Its generation.
+        /// The group's generation id.
         generation: i32, in 0..;
-        /// The protocol all members know; null if it has none.
+        /// The selected protocol; null if there is none.
         protocol: Option<&'a str>, in 0..;
-        /// The member that shares the work out; null if it has none.
+        /// The group leader's member id; null if there is none.
         leader: Option<&'a str>, in 0..;
-        /// Since when it is in this state, in milliseconds.
+        /// When the group entered its current state, in milliseconds since the Unix epoch.
         current_state_timestamp: i64 = -1, in 2.., else ignored;
-        /// Its members.
+        /// The group's members.
         members: Vec<MemberMetadata<'a>>, in 0..;
     }
 
     /// One member of a classic group.
     struct MemberMetadata<'a> {
-        /// Its id.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 3.., else ignored;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// How long a rebalance waits for it, in milliseconds.
+        /// The rebalance timeout, in milliseconds.
         rebalance_timeout: i32 = -1, in 1.., else ignored;
-        /// A member that is silent for longer is dead, in milliseconds.
+        /// The session timeout, in milliseconds.
         session_timeout: i32, in 0..;
-        /// What it sent for the chosen protocol.
+        /// The member's metadata for the selected protocol.
         subscription: &'a [u8], in 0..;
-        /// Its share of the work.
+        /// The member's assignment.
         assignment: &'a [u8], in 0..;
     }
 }
 
 impl OffsetCommitValue<'_> {
-    /// The version that can say all of it: only version 1 knows when to forget.
+    /// Returns the version to write. Only version 1 can store an expiration time.
     pub const fn version(&self) -> i16 {
         if self.expire_timestamp >= 0 { 1 } else { 3 }
     }
@@ -343,12 +346,13 @@ impl<'a> GroupValue<'a> for GroupMetadataValue<'a> {
     const FLEXIBLE_FROM: i16 = 4;
 }
 
-/// The partition of `__consumer_offsets` that a group belongs to: Java's hash of its UTF-16 form, as Kafka has it.
+/// Returns the `__consumer_offsets` partition for `group`, using Java's `String.hashCode` as Kafka
+/// does.
 pub fn home_of(group: &str, partitions: u32) -> u32 {
     let hash = group
         .encode_utf16()
         .fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // Kafka's `abs` of the smallest number is zero.
+    // Kafka's `abs` maps `i32::MIN` to zero.
     let positive = if hash == i32::MIN { 0 } else { hash.unsigned_abs() };
     positive % partitions.max(1)
 }

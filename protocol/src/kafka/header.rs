@@ -1,33 +1,34 @@
-//! What stands before every request and response.
+//! Kafka request and response headers.
 //!
 //! ```text
 //! request    length i32 | key i16, version i16, correlation id i32 | client id, nullable string | tags | body
 //!                         the head, the same in every version        ...the rest of the header
 //! response   length i32 | correlation id i32 | tags | body
 //! ```
-//! The tag sections are there in flexible versions only, and never in the header of an ApiVersions response: a client
-//! reads it before it knows what the broker speaks. The client id keeps its two-byte length even in flexible versions.
+//! Only flexible versions have tag sections. The ApiVersions response header never has one, because
+//! the client reads it before learning the broker's versions. The client id keeps its two-byte
+//! length even in flexible versions.
 
 use super::api::Api;
 use crate::reader::{DecodeError, Reader};
 use crate::wire::{EncodeError, Version, Wire};
 
-/// The first eight bytes of a request, which say how to read the others.
+/// The first eight bytes of a request, which determine how to decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestHead {
-    /// Which API; it may be one that nobody knows.
+    /// The API key; may be unknown.
     pub api_key: i16,
-    /// Which version of it; it may be one that is not served.
+    /// The API version; may be unsupported.
     pub api_version: i16,
     /// Chosen by the client, and sent back with the response.
     pub correlation_id: i32,
 }
 
 impl RequestHead {
-    /// How many bytes it takes: no request is shorter.
+    /// The encoded size in bytes, which is also the minimum request size.
     pub const BYTES: usize = 8;
 
-    /// Reads the head and nothing more.
+    /// Decodes only the first eight bytes of a request.
     pub fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             api_key: i16::from_be_bytes(from.array()?),
@@ -43,43 +44,46 @@ pub fn peek_client_id(frame: &[u8]) -> Option<&str> {
     Wire::decode(&mut Reader::request(frame.get(RequestHead::BYTES..)?), PLAIN).ok()?
 }
 
-/// Why a request's body must not be looked at.
+/// Why a request header was rejected. The body must not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// The header itself is damaged.
-    #[error("the request's header: {0}")]
+    /// The header is malformed.
+    #[error("malformed request header: {0}")]
     Malformed(#[from] DecodeError),
-    /// An API that this crate does not speak.
+    /// The API key is not supported.
     #[error("API key {} is not served", .0.api_key)]
     UnknownApi(RequestHead),
-    /// A version of it that is not served. An ApiVersions request is still answered, with a body of version 0.
+    /// The API version is not supported. An ApiVersions request still gets a version 0 response.
     #[error("version {} of {api} is not served", .head.api_version)]
     UnsupportedVersion {
         /// The API.
         api: Api,
-        /// The head as it came.
+        /// The received API key, version and correlation id.
         head: RequestHead,
     },
 }
 
-/// What a request says about itself.
+/// A decoded request header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestHeader<'a> {
-    /// Which API.
+    /// The API.
     pub api: Api,
-    /// Which of its served versions.
+    /// The API version, which is always a supported one.
     pub version: Version,
     /// Chosen by the client, and sent back with the response.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: Option<&'a str>,
 }
 
-/// The encoding of a header's own strings: never compact.
+/// The encoding of header strings, which are never compact.
 const PLAIN: Version = Version { number: 1, flexible: false };
 
 impl<'a> RequestHeader<'a> {
-    /// Reads the header and leaves the reader at the body.
+    /// Decodes the header and leaves the reader at the body.
+    ///
+    /// # Errors
+    /// Fails if the header is malformed or its API or version is not supported.
     pub fn decode(from: &mut Reader<'a>) -> Result<Self, HeaderError> {
         let head = RequestHead::decode(from)?;
         let api = Api::new(head.api_key).ok_or(HeaderError::UnknownApi(head))?;
@@ -104,7 +108,7 @@ impl<'a> RequestHeader<'a> {
         Ok(())
     }
 
-    /// Appends a whole frame: length, header and body. On an error `into` is left as it was.
+    /// Appends a whole frame: length, header and body. On error, `into` is unchanged.
     pub fn encode_frame<'b>(
         &self,
         into: &mut Vec<u8>,
@@ -117,10 +121,10 @@ impl<'a> RequestHeader<'a> {
     }
 }
 
-/// What a response says about itself: which request it answers.
+/// A response header, which identifies the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResponseHeader {
-    /// The request's.
+    /// The correlation id of the request.
     pub correlation_id: i32,
 }
 
@@ -130,7 +134,7 @@ const fn tagged(api: Api, version: Version) -> bool {
 }
 
 impl ResponseHeader {
-    /// Reads the header of a response to such a request and leaves the reader at the body.
+    /// Decodes the response header for `api` and `version`, and leaves the reader at the body.
     pub fn decode(from: &mut Reader<'_>, api: Api, version: Version) -> Result<Self, DecodeError> {
         let correlation_id = i32::from_be_bytes(from.array()?);
         if tagged(api, version) {
@@ -156,7 +160,7 @@ pub struct ResponseFrame {
 }
 
 impl ResponseFrame {
-    /// Appends room for the length, and the header.
+    /// Appends a placeholder for the length, followed by the header.
     pub fn begin(into: &mut Vec<u8>, api: Api, version: Version, correlation_id: i32) -> Self {
         let start = into.len();
         into.extend_from_slice(&[0; 4]);
@@ -164,17 +168,21 @@ impl ResponseFrame {
         Self { start }
     }
 
-    /// Fills in the length: all that was appended since, and `outside_bytes` that travel beside the buffer.
+    /// Fills in the length: everything appended since `begin`, plus `outside_bytes` that are sent
+    /// separately.
+    ///
+    /// # Errors
+    /// Fails if the length exceeds `i32::MAX`.
     pub fn end(self, into: &mut Vec<u8>, outside_bytes: usize) -> Result<(), EncodeError> {
         end_frame(into, self.start, outside_bytes, Ok(()))
     }
 
-    /// Takes back everything since the beginning.
+    /// Removes everything appended since `begin`.
     pub fn abandon(self, into: &mut Vec<u8>) {
         into.truncate(self.start);
     }
 
-    /// Appends a whole frame. On an error `into` is left as it was.
+    /// Appends a whole frame. On error, `into` is unchanged.
     pub fn write<'b>(
         into: &mut Vec<u8>,
         api: Api,

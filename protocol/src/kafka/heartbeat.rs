@@ -1,27 +1,28 @@
-//! Heartbeat (key 12): a member says that it lives, and learns of a rebalance.
+//! Heartbeat (key 12): keeps a classic group member's session alive and signals rebalances.
 //!
-//! Served in versions 0 to 4. 1 throttle time; 3 static members (KIP-345); 4 flexible.
+//! Supports versions 0 to 4. Changes: v1 throttle time; v3 static members (KIP-345); v4 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// A member that lives.
+    /// The Heartbeat request.
     struct HeartbeatRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// The generation that the member knows.
+        /// The member's current generation id.
         generation_id: i32, in 0..;
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 3..;
     }
 
-    /// Whether its generation still stands.
+    /// The Heartbeat response.
     struct HeartbeatResponse {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
     }
 }

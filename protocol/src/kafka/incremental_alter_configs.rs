@@ -1,23 +1,23 @@
-//! IncrementalAlterConfigs (key 44): change single settings (KIP-339).
+//! IncrementalAlterConfigs (key 44): changes individual settings (KIP-339).
 //!
-//! Served in versions 0 and 1. 1 flexible.
+//! Supports versions 0 and 1. Changes: v1 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Settings to change one by one.
+    /// The IncrementalAlterConfigs request.
     struct IncrementalAlterConfigsRequest<'a> {
         /// One entry for each resource.
         resources: Vec<AlterConfigsResource<'a>>, in 0..;
-        /// Check the request and change nothing.
+        /// Whether to validate the request without applying it.
         validate_only: bool, in 0..;
     }
 
-    /// One resource's changes.
+    /// One resource in the IncrementalAlterConfigs request.
     struct AlterConfigsResource<'a> {
         /// The kind of resource: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8, in 0..;
-        /// Its name: a topic, a broker's number, a group.
+        /// The resource name: a topic name, broker id or group id.
         resource_name: &'a str, in 0..;
         /// One entry for each setting.
         configs: Vec<AlterableConfig<'a>>, in 0..;
@@ -25,31 +25,32 @@ crate::message! {
 
     /// One change.
     struct AlterableConfig<'a> {
-        /// The setting.
+        /// The setting's name.
         name: &'a str, in 0..;
-        /// 0 set, 1 delete, 2 append to the list, 3 take out of the list.
+        /// 0 set, 1 delete, 2 append to the list, 3 subtract from the list.
         config_operation: i8, in 0..;
-        /// Its value.
+        /// The setting's value.
         value: Option<&'a str>, in 0..;
     }
 
-    /// What became of each resource.
+    /// The IncrementalAlterConfigs response.
     struct IncrementalAlterConfigsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each resource.
         responses: Vec<AlterConfigsResourceResponse<'a>>, in 0..;
     }
 
-    /// What became of one resource.
+    /// One resource in the IncrementalAlterConfigs response.
     struct AlterConfigsResourceResponse<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// The kind of resource: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8, in 0..;
-        /// Its name: a topic, a broker's number, a group.
+        /// The resource name: a topic name, broker id or group id.
         resource_name: &'a str, in 0..;
     }
 }

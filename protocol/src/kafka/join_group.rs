@@ -1,54 +1,57 @@
-//! JoinGroup (key 11): become a member of a group and wait for its next generation.
+//! JoinGroup (key 11): joins a classic group and waits for its next generation.
 //!
-//! Served in versions 0 to 9. 1 rebalance timeout; 2 throttle time; 4 a member id is given first (KIP-394); 5 static
-//! members (KIP-345); 6 flexible; 7 protocol type in the answer; 8 reason (KIP-800); 9 skip assignment (KIP-814).
+//! Supports versions 0 to 9. Changes: v1 rebalance timeout; v2 throttle time; v4 member id required
+//! (KIP-394); v5 static members (KIP-345); v6 flexible; v7 protocol type in the response; v8 reason
+//! (KIP-800); v9 skip assignment (KIP-814).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// A client that wants to be a member.
+    /// The JoinGroup request.
     struct JoinGroupRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// A member that is silent for longer is dead.
+        /// The session timeout, in milliseconds.
         session_timeout_ms: i32, in 0..;
-        /// How long a rebalance waits for this member, or -1 for as long as the session.
+        /// The rebalance timeout in milliseconds; -1 to use the session timeout.
         rebalance_timeout_ms: i32 = -1, in 1.., else ignored;
-        /// The id that the broker gave it, or none yet.
+        /// The member id assigned by the group coordinator; empty on the first join.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 5..;
-        /// What kind of group this is: `consumer`, `connect`, `sr` or any other word.
+        /// The protocol type, such as `consumer`, `connect` or `sr`.
         protocol_type: &'a str, in 0..;
-        /// The ways of sharing work that this member knows, the one it likes best first.
+        /// The protocols that the member supports, in order of preference.
         protocols: Vec<JoinGroupRequestProtocol<'a>>, in 0..;
-        /// Why it joins, for a human.
+        /// The human-readable reason for joining.
         reason: Option<&'a str>, in 8.., else ignored;
     }
 
-    /// One way of sharing work.
+    /// One protocol that a member supports.
     struct JoinGroupRequestProtocol<'a> {
-        /// Its name.
+        /// The name.
         name: &'a str, in 0..;
-        /// What the leader must know of this member; opaque to the broker.
+        /// The member's metadata for the group leader; opaque to the broker.
         metadata: &'a [u8], in 0..;
     }
 
-    /// The generation that the client is a member of.
+    /// The JoinGroup response.
     struct JoinGroupResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 2.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// The generation, or -1.
         generation_id: i32 = -1, in 0..;
-        /// What kind of group this is.
+        /// The group's protocol type.
         protocol_type: Option<&'a str>, in 7.., else ignored;
-        /// The way of sharing work that all members know.
+        /// The selected protocol, which all members support.
         protocol_name: Option<&'a str>, in 0.., nullable 7..;
-        /// The member that shares the work out.
+        /// The member id of the group leader, which computes the assignment.
         leader: &'a str, in 0..;
-        /// Whether the leader need not share anything out: the last assignment stands.
+        /// Whether the leader must skip computing an assignment, because the last one still
+        /// applies.
         skip_assignment: bool, in 9..;
         /// The id of this member.
         member_id: &'a str, in 0..;
@@ -56,13 +59,13 @@ crate::message! {
         members: Vec<JoinGroupResponseMember<'a>>, in 0..;
     }
 
-    /// One member as the leader sees it.
+    /// One member's metadata, sent to the group leader.
     struct JoinGroupResponseMember<'a> {
-        /// Its id.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 5.., else ignored;
-        /// What it sent for the chosen protocol.
+        /// The member's metadata for the selected protocol.
         metadata: &'a [u8], in 0..;
     }
 }

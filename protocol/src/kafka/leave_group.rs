@@ -1,48 +1,49 @@
-//! LeaveGroup (key 13): members go, by themselves or sent away by an administrator.
+//! LeaveGroup (key 13): removes members from a classic group.
 //!
-//! Served in versions 0 to 5. 1 throttle time; 3 many members at once, static ones by name (KIP-345); 4 flexible;
-//! 5 reason (KIP-800).
+//! Supports versions 0 to 5. Changes: v1 throttle time; v3 batched and static members (KIP-345); v4
+//! flexible; v5 reason (KIP-800).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Members that go.
+    /// The LeaveGroup request.
     struct LeaveGroupRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 0..=2;
         /// The members, since version 3.
         members: Vec<MemberIdentity<'a>>, in 3..;
     }
 
-    /// One member that goes.
+    /// One leaving member.
     struct MemberIdentity<'a> {
-        /// The member; empty if the static name says enough.
+        /// The member id; may be empty if the group instance id is set.
         member_id: &'a str, in 3..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 3..;
-        /// Why it goes, for a human.
+        /// The human-readable reason for leaving.
         reason: Option<&'a str>, in 5.., else ignored;
     }
 
-    /// Who is gone.
+    /// The LeaveGroup response.
     struct LeaveGroupResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// One entry for each member, since version 3.
         members: Vec<MemberResponse<'a>>, in 3..;
     }
 
-    /// Whether one member is gone.
+    /// The result for one leaving member.
     struct MemberResponse<'a> {
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 3..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 3..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 3..;
     }
 }

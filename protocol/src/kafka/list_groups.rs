@@ -1,11 +1,12 @@
-//! ListGroups (key 16): the groups that live on this broker.
+//! ListGroups (key 16): lists the groups that a broker coordinates.
 //!
-//! Served in versions 0 to 5. 1 throttle time; 3 flexible; 4 by state (KIP-518); 5 by type (KIP-848).
+//! Supports versions 0 to 5. Changes: v1 throttle time; v3 flexible; v4 by state (KIP-518); v5 by
+//! type (KIP-848).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which groups live here?
+    /// The ListGroups request.
     struct ListGroupsRequest<'a> {
         /// Only groups in one of these states; empty for all.
         states_filter: Vec<&'a str>, in 4..;
@@ -13,25 +14,26 @@ crate::message! {
         types_filter: Vec<&'a str>, in 5..;
     }
 
-    /// The groups.
+    /// The ListGroups response.
     struct ListGroupsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// One entry for each group.
         groups: Vec<ListedGroup<'a>>, in 0.., capped Groups;
     }
 
-    /// One group.
+    /// One group in the ListGroups response.
     struct ListedGroup<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// What kind of group it is; empty if it only has offsets.
+        /// The protocol type; empty if the group only has offsets.
         protocol_type: &'a str, in 0..;
-        /// Its state.
+        /// The group state.
         group_state: &'a str, in 4.., else ignored;
-        /// Its type: `classic` or `consumer`.
+        /// The group type: `classic` or `consumer`.
         group_type: &'a str, in 5.., else ignored;
     }
 }

@@ -7,60 +7,63 @@
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which offsets are wanted.
+    /// The ListOffsets request.
     struct ListOffsetsRequest<'a> {
-        /// The follower that asks, or -1 for a consumer.
+        /// The follower's broker id, or -1 for a consumer.
         replica_id: i32, in 0..;
-        /// 0 reads what is replicated, 1 only what is not part of an open or aborted transaction.
+        /// The isolation level: 0 for `read_uncommitted`, 1 for `read_committed`.
         isolation_level: i8, in 2..;
         /// One entry for each topic.
         topics: Vec<ListOffsetsTopic<'a>>, in 0.., capped Topics;
-        /// How long the broker may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32, in 10.., else ignored;
     }
 
-    /// One topic's questions.
+    /// One topic in the ListOffsets request.
     struct ListOffsetsTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<ListOffsetsPartition>, in 0.., capped Partitions;
     }
 
-    /// One partition's question.
+    /// One partition in the ListOffsets request.
     struct ListOffsetsPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The epoch that the client knows, or -1: the broker fences a client that is behind and one that is ahead.
+        /// The client's current leader epoch, or -1. The broker rejects both older and newer
+        /// epochs.
         current_leader_epoch: i32 = -1, in 4.., else ignored;
-        /// The offset of the first record at or after this time is wanted; or -1 latest, -2 earliest, -3 the largest
-        /// timestamp, -4 earliest local, -5 latest tiered, -6 earliest not yet uploaded.
+        /// Finds the first record at or after this timestamp. Special values: -1 latest, -2
+        /// earliest, -3 largest timestamp, -4 earliest local, -5 latest tiered, -6 earliest not yet
+        /// uploaded.
         timestamp: i64, in 0..;
         /// The most offsets to return.
         max_num_offsets: i32 = 1, in 0..=0, else ignored;
     }
 
-    /// The offsets found.
+    /// The ListOffsets response.
     struct ListOffsetsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 2.., else ignored;
         /// One entry for each topic.
         topics: Vec<ListOffsetsTopicResponse<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's answers.
+    /// One topic in the ListOffsets response.
     struct ListOffsetsTopicResponse<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<ListOffsetsPartitionResponse>, in 0.., capped Partitions;
     }
 
-    /// One partition's answer.
+    /// One partition in the ListOffsets response.
     struct ListOffsetsPartitionResponse {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// The offsets, in descending order.
         old_style_offsets: Vec<i64>, in 0..=0, else ignored;

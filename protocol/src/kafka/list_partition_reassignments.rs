@@ -1,55 +1,56 @@
-//! ListPartitionReassignments (key 46): which partitions are moving (KIP-455).
+//! ListPartitionReassignments (key 46): lists ongoing partition reassignments (KIP-455).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which partitions are moving?
+    /// The ListPartitionReassignments request.
     struct ListPartitionReassignmentsRequest<'a> {
-        /// How long the answer may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 = 60000, in 0..;
-        /// Whose partitions to look at; null for all topics.
+        /// The topics to list; null for all.
         topics: Option<Vec<ListedTopic<'a>>>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the ListPartitionReassignments request.
     struct ListedTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// Its partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// The partitions that are moving.
+    /// The ListPartitionReassignments response.
     struct ListPartitionReassignmentsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// Topics with partitions that are moving.
+        /// The topics with ongoing reassignments.
         topics: Vec<OngoingTopicReassignment<'a>>, in 0.., capped Topics;
     }
 
-    /// What is moving of one topic.
+    /// The ongoing reassignments of one topic.
     struct OngoingTopicReassignment<'a> {
-        /// The topic.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// Its partitions that are moving.
+        /// The partitions being reassigned.
         partitions: Vec<OngoingPartitionReassignment>, in 0.., capped Partitions;
     }
 
-    /// One partition that is moving.
+    /// The ongoing reassignment of one partition.
     struct OngoingPartitionReassignment {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// Every broker that holds it now, or will.
+        /// All current and target replicas.
         replicas: Vec<i32>, in 0..;
-        /// Those of them that are to be added.
+        /// The replicas being added.
         adding_replicas: Vec<i32>, in 0..;
-        /// Those of them that are to go.
+        /// The replicas being removed.
         removing_replicas: Vec<i32>, in 0..;
     }
 }

@@ -1,29 +1,31 @@
-//! ListTransactions (key 66): the transactional ids that live on a broker (KIP-664).
+//! ListTransactions (key 66): lists the transactional ids that a broker coordinates (KIP-664).
 //!
-//! Served in versions 0 to 2, all flexible. 1 by duration (KIP-994); 2 by a pattern of the id (KIP-1152).
+//! Supports versions 0 to 2, all flexible. Changes: v1 by duration (KIP-994); v2 by a pattern of
+//! the id (KIP-1152).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Which transactions to list; an empty filter lets all through.
+    /// The ListTransactions request. An empty filter matches all transactions.
     struct ListTransactionsRequest<'a> {
-        /// By Kafka's words for where they stand.
+        /// The transaction states to match, by their Kafka names.
         state_filters: Vec<&'a str>, in 0..;
-        /// By producer.
+        /// The producer ids to match.
         producer_id_filters: Vec<i64>, in 0..;
-        /// Only those that have been open for longer, in milliseconds; any if it is negative.
+        /// Matches transactions open for longer than this, in milliseconds; negative matches all.
         duration_filter: i64 = -1, in 1..;
-        /// Only those whose whole id matches this regular expression.
+        /// A regular expression that must match the whole transactional id.
         transactional_id_pattern: Option<&'a str>, in 2..;
     }
 
-    /// The transactions.
+    /// The ListTransactions response.
     struct ListTransactionsResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// Filters that name no state.
+        /// The state filters that are not valid state names.
         unknown_state_filters: Vec<&'a str>, in 0..;
         /// One entry for each transactional id.
         transaction_states: Vec<TransactionState<'a>>, in 0..;
@@ -33,9 +35,9 @@ crate::message! {
     struct TransactionState<'a> {
         /// The transactional id.
         transactional_id: &'a str, in 0..;
-        /// Its producer.
+        /// The producer id.
         producer_id: i64, in 0..;
-        /// Kafka's word for where it stands.
+        /// The transaction state, by its Kafka name.
         transaction_state: &'a str, in 0..;
     }
 }

@@ -1,36 +1,38 @@
-//! Metadata (key 3): brokers, topics, and who leads each partition.
+//! Metadata (key 3): describes brokers, topics and partition leaders.
 //!
-//! Served in versions 0 to 13. 1 null for all topics, racks, controller; 2 cluster id; 4 automatic creation on demand;
-//! 5 offline replicas; 7 leader epochs; 8 authorized operations; 9 flexible; 10 topic ids; 11 no more cluster
-//! operations (see DescribeCluster); 12 topics by id alone; 13 an error for the whole answer (KIP-1102).
+//! Supports versions 0 to 13. Changes: v1 null for all topics, racks, controller; v2 cluster id; v4
+//! automatic creation on demand; v5 offline replicas; v7 leader epochs; v8 authorized operations;
+//! v9 flexible; v10 topic ids; v11 no more cluster operations (see DescribeCluster); v12 topics by
+//! id alone; v13 top-level error code (KIP-1102).
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Which topics to describe.
+    /// The Metadata request.
     struct MetadataRequest<'a> {
         /// The topics; null means all, and so does an empty list in version 0.
         topics: Option<Vec<MetadataRequestTopic<'a>>>, in 0.., nullable 1.., capped Topics;
         /// Whether a topic that is missing may be created.
         allow_auto_topic_creation: bool = true, in 4..;
-        /// Whether to say what the client may do with the cluster.
+        /// Whether to include the client's authorized operations for the cluster.
         include_cluster_authorized_operations: bool, in 8..=10;
-        /// Whether to say what the client may do with each topic.
+        /// Whether to include the client's authorized operations for each topic.
         include_topic_authorized_operations: bool, in 8..;
     }
 
     /// One topic to describe, by name or by id.
     struct MetadataRequestTopic<'a> {
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 10.., else ignored;
-        /// The topic, by name.
+        /// The topic name.
         name: Option<&'a str>, in 0.., nullable 10..;
     }
 
-    /// The brokers, and the topics asked for.
+    /// The Metadata response.
     struct MetadataResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 3.., else ignored;
         /// Every live broker.
         brokers: Vec<MetadataResponseBroker<'a>>, in 0..;
@@ -40,55 +42,57 @@ crate::message! {
         controller_id: i32 = -1, in 1.., else ignored;
         /// One entry for each topic.
         topics: Vec<MetadataResponseTopic<'a>>, in 0.., capped Topics;
-        /// What the client may do with the cluster, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the cluster; `i32::MIN` if not
+        /// requested.
         cluster_authorized_operations: i32 = i32::MIN, in 8..=10;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 13.., else ignored;
     }
 
-    /// One broker.
+    /// One broker in the Metadata response.
     struct MetadataResponseBroker<'a> {
-        /// The broker.
+        /// The broker id.
         node_id: i32, in 0..;
-        /// Its host name.
+        /// The broker's host name.
         host: &'a str, in 0..;
-        /// Its port.
+        /// The broker's port.
         port: i32, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack: Option<&'a str>, in 1.., else ignored;
     }
 
-    /// One topic.
+    /// One topic in the Metadata response.
     struct MetadataResponseTopic<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The topic, by name.
+        /// The topic name.
         name: Option<&'a str>, in 0.., nullable 12..;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 10.., else ignored;
-        /// Whether the topic belongs to the system itself.
+        /// Whether the topic is internal.
         is_internal: bool, in 1.., else ignored;
         /// One entry for each partition.
         partitions: Vec<MetadataResponsePartition>, in 0.., capped Partitions;
-        /// What the client may do with the topic, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the topic; `i32::MIN` if not
+        /// requested.
         topic_authorized_operations: i32 = i32::MIN, in 8..;
     }
 
-    /// One partition.
+    /// One partition in the Metadata response.
     struct MetadataResponsePartition {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// The leading broker, or -1.
+        /// The leader's broker id, or -1.
         leader_id: i32, in 0..;
         /// The leader's epoch, or -1.
         leader_epoch: i32 = -1, in 7.., else ignored;
-        /// The brokers that hold a copy.
+        /// The broker ids of all replicas.
         replica_nodes: Vec<i32>, in 0..;
-        /// Those of them that are in sync.
+        /// The in-sync replicas.
         isr_nodes: Vec<i32>, in 0..;
-        /// Those of them that are not running.
+        /// The offline replicas.
         offline_replicas: Vec<i32>, in 5.., else ignored;
     }
 }

@@ -7,35 +7,35 @@ use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// How far a group has read.
+    /// The OffsetCommit request.
     struct OffsetCommitRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// The generation or, in a KIP-848 group, the member's epoch; -1 from one who is no member.
+        /// The generation id, or the member epoch in a KIP-848 group; -1 from a non-member.
         generation_id_or_member_epoch: i32 = -1, in 1.., else ignored;
-        /// The member, or empty.
+        /// The member id, or empty.
         member_id: &'a str, in 1.., else ignored;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 7..;
-        /// How long to remember, in milliseconds; the broker decides that by itself.
+        /// The requested offset retention in milliseconds; the broker decides the actual retention.
         retention_time_ms: i64 = -1, in 2..=4, else ignored;
         /// One entry for each topic.
         topics: Vec<OffsetCommitRequestTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's offsets.
+    /// One topic in the OffsetCommit request.
     struct OffsetCommitRequestTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..=9, else ignored;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 10.., else ignored;
         /// One entry for each partition.
         partitions: Vec<OffsetCommitRequestPartition<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition's offset.
+    /// One partition in the OffsetCommit request.
     struct OffsetCommitRequestPartition<'a> {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
         /// The next offset to read.
         committed_offset: i64, in 0..;
@@ -43,33 +43,34 @@ crate::message! {
         committed_leader_epoch: i32 = -1, in 6.., else ignored;
         /// The time of the commit in milliseconds since 1970, or -1. The broker uses its own clock.
         commit_timestamp: i64 = -1, in 1..=1, else ignored;
-        /// What the client wants to be told again.
+        /// Client-defined metadata stored with the offset.
         committed_metadata: Option<&'a str>, in 0..;
     }
 
-    /// What became of each offset.
+    /// The OffsetCommit response.
     struct OffsetCommitResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 3.., else ignored;
         /// One entry for each topic.
         topics: Vec<OffsetCommitResponseTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's outcome.
+    /// One topic in the OffsetCommit response.
     struct OffsetCommitResponseTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..=9, else ignored;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 10.., else ignored;
         /// One entry for each partition.
         partitions: Vec<OffsetCommitResponsePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition's outcome.
+    /// One partition in the OffsetCommit response.
     struct OffsetCommitResponsePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
     }
 }

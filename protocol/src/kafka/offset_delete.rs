@@ -1,55 +1,56 @@
-//! OffsetDelete (key 47): forget how far a group has read some partitions (KIP-496).
+//! OffsetDelete (key 47): deletes a group's committed offsets (KIP-496).
 //!
-//! Served in version 0, which is not flexible.
+//! Supports version 0, which is not flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Offsets to forget.
+    /// The OffsetDelete request.
     struct OffsetDeleteRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
         /// One entry for each topic.
         topics: Vec<OffsetDeleteRequestTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's offsets to forget.
+    /// One topic in the OffsetDelete request.
     struct OffsetDeleteRequestTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<OffsetDeleteRequestPartition>, in 0.., capped Partitions;
     }
 
-    /// One partition whose offset is to be forgotten.
+    /// One partition in the OffsetDelete request.
     struct OffsetDeleteRequestPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
     }
 
-    /// What became of each offset.
+    /// The OffsetDelete response.
     struct OffsetDeleteResponse<'a> {
-        /// What went wrong with the whole request, if anything.
+        /// The top-level error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0.., else ignored;
         /// One entry for each topic.
         topics: Vec<OffsetDeleteResponseTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's outcome.
+    /// One topic in the OffsetDelete response.
     struct OffsetDeleteResponseTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<OffsetDeleteResponsePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition's outcome.
+    /// One partition in the OffsetDelete response.
     struct OffsetDeleteResponsePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
     }
 }

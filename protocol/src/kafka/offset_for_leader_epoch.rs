@@ -1,59 +1,61 @@
-//! OffsetForLeaderEpoch (key 23): where did a leader's epoch end?
+//! OffsetForLeaderEpoch (key 23): looks up the end offset of a leader epoch.
 //!
-//! Served in versions 2 to 4. 3 replica id; 4 flexible.
+//! Supports versions 2 to 4. Changes: v3 replica id; v4 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Where did these epochs end?
+    /// The OffsetForLeaderEpoch request.
     struct OffsetForLeaderEpochRequest<'a> {
-        /// The follower that asks, -1 for a consumer, -2 for a client that cannot say.
+        /// The follower's broker id; -1 for a consumer, -2 if not specified.
         replica_id: i32 = -2, in 3.., else ignored;
         /// One entry for each topic.
         topics: Vec<OffsetForLeaderTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's questions.
+    /// One topic in the OffsetForLeaderEpoch request.
     struct OffsetForLeaderTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<OffsetForLeaderPartition>, in 0.., capped Partitions;
     }
 
-    /// One partition's question.
+    /// One partition in the OffsetForLeaderEpoch request.
     struct OffsetForLeaderPartition {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// The epoch that the client knows, or -1: the broker fences a client that is behind and one that is ahead.
+        /// The client's current leader epoch, or -1. The broker rejects both older and newer
+        /// epochs.
         current_leader_epoch: i32 = -1, in 2..;
-        /// The epoch asked about.
+        /// The leader epoch to look up.
         leader_epoch: i32, in 0..;
     }
 
-    /// Where the epochs ended.
+    /// The OffsetForLeaderEpoch response.
     struct OffsetForLeaderEpochResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 2..;
         /// One entry for each topic.
         topics: Vec<OffsetForLeaderTopicResult<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's answers.
+    /// One topic in the OffsetForLeaderEpoch response.
     struct OffsetForLeaderTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str, in 0..;
         /// One entry for each partition.
         partitions: Vec<EpochEndOffset>, in 0.., capped Partitions;
     }
 
-    /// One partition's answer.
+    /// One partition in the OffsetForLeaderEpoch response.
     struct EpochEndOffset {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// The largest epoch at or below the one asked about, or -1.
+        /// The largest epoch at or below the requested one, or -1.
         leader_epoch: i32 = -1, in 1..;
         /// The first offset of the next epoch, or -1.
         end_offset: i64 = -1, in 0..;

@@ -10,23 +10,24 @@ use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Batches to append, grouped by topic and partition.
+    /// The Produce request.
     struct ProduceRequest<'a> {
-        /// Set by a transactional producer.
+        /// The transactional id; null if the producer is not transactional.
         transactional_id: Option<&'a str>, in 3..;
-        /// How many replicas must hold a batch before the answer: 0 (no answer at all), 1, or -1 for every in-sync one.
+        /// The required acknowledgements: 0 (no response), 1 (the leader), or -1 (all in-sync
+        /// replicas).
         acks: i16, in 0..;
-        /// How long the broker may take, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32, in 0..;
         /// One entry for each topic.
         topic_data: Vec<TopicProduceData<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic's share of a produce request.
+    /// One topic in the Produce request.
     struct TopicProduceData<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..=12, else ignored;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 13.., else ignored;
         /// One entry for each partition.
         partition_data: Vec<PartitionProduceData<'a>>, in 0.., capped Partitions;
@@ -34,79 +35,80 @@ crate::message! {
 
     /// One partition's batch, still as the bytes that the client sent.
     struct PartitionProduceData<'a> {
-        /// The partition.
+        /// The partition index.
         index: i32, in 0..;
         /// Exactly one record batch of magic 2; before version 3 also a message set.
         records: Option<&'a [u8]>, in 0..;
     }
 
-    /// What became of each partition's batch.
+    /// The Produce response.
     struct ProduceResponse<'a> {
         /// One entry for each topic.
         responses: Vec<TopicProduceResponse<'a>>, in 0.., capped Topics;
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
     } tagged {
-        /// Where to reach the brokers named as current leaders.
+        /// The endpoints of the brokers listed in `current_leader` fields.
         0 => node_endpoints: Vec<NodeEndpoint<'a>>, in 10.., else ignored;
     }
 
-    /// One topic's outcomes.
+    /// One topic in the Produce response.
     struct TopicProduceResponse<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 0..=12, else ignored;
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 13.., else ignored;
         /// One entry for each partition.
         partition_responses: Vec<PartitionProduceResponse<'a>>, in 0.., capped Partitions;
     }
 
-    /// Where a partition's batch landed, or why it did not.
+    /// The append result for one partition.
     struct PartitionProduceResponse<'a> {
-        /// The partition.
+        /// The partition index.
         index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
         /// The offset given to the first record, or -1.
         base_offset: i64, in 0..;
-        /// When the broker appended it, for topics that are stamped so; else -1.
+        /// The append time if the topic uses `LogAppendTime`; otherwise -1.
         log_append_time_ms: i64 = -1, in 2.., else ignored;
-        /// The first offset still readable, or -1.
+        /// The log start offset, or -1.
         log_start_offset: i64 = -1, in 5.., else ignored;
-        /// The records because of which the batch was refused.
+        /// The records that caused the batch to be rejected.
         record_errors: Vec<BatchIndexAndErrorMessage<'a>>, in 8.., else ignored;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 8.., else ignored;
     } tagged {
-        /// Who leads the partition, if that is not this broker.
+        /// The partition's current leader, if it is another broker.
         0 => current_leader: LeaderIdAndEpoch, in 10.., else ignored;
     }
 
-    /// One record that made its batch be refused.
+    /// A record that caused its batch to be rejected.
     struct BatchIndexAndErrorMessage<'a> {
-        /// Its place in the batch, counted from zero.
+        /// The record's zero-based index in the batch.
         batch_index: i32, in 8..;
-        /// What is wrong with it.
+        /// Why the record is invalid.
         batch_index_error_message: Option<&'a str>, in 8..;
     }
 
-    /// A hint that saves the client a metadata round trip.
+    /// The current leader and epoch, which saves the client a Metadata request.
     struct LeaderIdAndEpoch {
-        /// The leading broker, or -1.
+        /// The leader's broker id, or -1.
         leader_id: i32 = -1, in 10..;
         /// The leader's epoch, or -1.
         leader_epoch: i32 = -1, in 10..;
     }
 
-    /// Where to reach one broker.
+    /// A broker's endpoint.
     struct NodeEndpoint<'a> {
-        /// The broker.
+        /// The broker id.
         node_id: i32, in 10..;
-        /// Its host name.
+        /// The broker's host name.
         host: &'a str, in 10..;
-        /// Its port.
+        /// The broker's port.
         port: i32, in 10..;
-        /// The rack it stands in.
+        /// The rack id.
         rack: Option<&'a str>, in 10..;
     }
 }

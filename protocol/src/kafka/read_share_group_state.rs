@@ -1,63 +1,64 @@
-//! ReadShareGroupState (key 84): how far a share group has come in partitions that another broker leads. Between brokers only.
+//! ReadShareGroupState (key 84): reads share-partition state from the share coordinator
+//! (inter-broker only).
 //!
-//! Served in version 0, which is flexible.
+//! Supports version 0, which is flexible.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 use crate::kafka::share_state_log::StateBatch;
 
 crate::message! {
-    /// Whose state, and who leads the partitions from now on.
+    /// The ReadShareGroupState request.
     struct ReadShareGroupStateRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
         /// One entry for each topic.
         topics: Vec<ReadStateTopic>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the ReadShareGroupState request.
     struct ReadStateTopic {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<ReadStatePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the ReadShareGroupState request.
     struct ReadStatePartition {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// The epoch of its leader, which asks. Older ones write no more.
+        /// The requesting leader's epoch. Fences writes from older leader epochs.
         leader_epoch: i32, in 0..;
     }
 
-    /// The states.
+    /// The ReadShareGroupState response.
     struct ReadShareGroupStateResponse<'a> {
         /// One entry for each topic.
         results: Vec<ReadStateResult<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the ReadShareGroupState response.
     struct ReadStateResult<'a> {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<ReadStatePartitionResult<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the ReadShareGroupState response.
     struct ReadStatePartitionResult<'a> {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// Rises when the state is set by hand.
+        /// The state epoch, incremented when an administrator resets the state.
         state_epoch: i32, in 0..;
-        /// Everything below is finished; -1 if there is no state yet.
+        /// The share-partition start offset; -1 if there is no state yet.
         start_offset: i64, in 0..;
-        /// What is known of records from there on.
+        /// The delivery state of records at or after the start offset.
         state_batches: Vec<StateBatch>, in 0..;
     }
 }

@@ -1,28 +1,29 @@
-//! RemoveRaftVoter (key 81): have a coordinator leave the quorum behind the metadata log (KIP-853).
+//! RemoveRaftVoter (key 81): removes a coordinator from the metadata quorum (KIP-853).
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// Who is to leave?
+    /// The RemoveRaftVoter request.
     struct RemoveRaftVoterRequest<'a> {
-        /// The cluster that is meant; null is any.
+        /// The expected cluster id; null matches any cluster.
         cluster_id: Option<&'a str>, in 0..;
-        /// The coordinator's number.
+        /// The voter's id.
         voter_id: i32, in 0..;
-        /// Its directory.
+        /// The member's directory id.
         voter_directory_id: TopicId, in 0..;
     }
 
-    /// What became of it.
+    /// The RemoveRaftVoter response.
     struct RemoveRaftVoterResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

@@ -1,25 +1,25 @@
-//! SaslAuthenticate (key 36): one message of a login, and the broker's answer to it.
+//! SaslAuthenticate (key 36): exchanges one SASL authentication message.
 //!
-//! Served in versions 0 to 2. 1 how long the login holds (KIP-368); 2 flexible.
+//! Supports versions 0 to 2. Changes: v1 session lifetime (KIP-368); v2 flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// What the client says.
+    /// The SaslAuthenticate request.
     struct SaslAuthenticateRequest<'a> {
-        /// In the mechanism's own words.
+        /// The SASL message, as defined by the mechanism.
         auth_bytes: &'a [u8], in 0..;
     }
 
-    /// What the broker says.
+    /// The SaslAuthenticate response.
     struct SaslAuthenticateResponse<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The same for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// In the mechanism's own words.
+        /// The SASL message, as defined by the mechanism.
         auth_bytes: &'a [u8], in 0..;
-        /// How long the login holds, in milliseconds; 0 for as long as the connection does.
+        /// The session lifetime in milliseconds; 0 if the session lasts as long as the connection.
         session_lifetime_ms: i64, in 1.., else ignored;
     }
 }

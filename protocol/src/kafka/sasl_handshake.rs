@@ -1,21 +1,22 @@
-//! SaslHandshake (key 17): a client names the mechanism by which it will log in.
+//! SaslHandshake (key 17): selects the SASL mechanism.
 //!
-//! Served in versions 0 and 1. After version 0 the login would go on outside of Kafka's requests.
+//! Supports versions 0 and 1. After a v0 handshake, SASL messages would be exchanged as raw frames
+//! instead of Kafka requests.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// How a client wants to log in.
+    /// The SaslHandshake request.
     struct SaslHandshakeRequest<'a> {
-        /// Such as `SCRAM-SHA-256`.
+        /// The SASL mechanism, such as `SCRAM-SHA-256`.
         mechanism: &'a str, in 0..;
     }
 
-    /// Whether it can.
+    /// The SaslHandshake response.
     struct SaslHandshakeResponse<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The mechanisms that this listener knows.
+        /// The mechanisms enabled on this listener.
         mechanisms: Vec<&'a str>, in 0..;
     }
 }

@@ -1,75 +1,76 @@
-//! ShareAcknowledge (key 79): a member of a share group says what became of the records it got.
+//! ShareAcknowledge (key 79): acknowledges records that a share group member has acquired.
 //!
-//! Served in versions 1 and 2, both flexible. Version 0 was early access. 2 renews locks (KIP-1222).
+//! Supports versions 1 and 2, both flexible; v0 was early access. v2 adds lock renewal (KIP-1222).
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 use crate::kafka::share_fetch::{AcknowledgementBatch, ShareLeader, ShareNodeEndpoint};
 
 crate::message! {
-    /// What became of records.
+    /// The ShareAcknowledge request.
     struct ShareAcknowledgeRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: Option<&'a str>, in 0..;
-        /// The member.
+        /// The member id.
         member_id: Option<&'a str>, in 0..;
-        /// The request's number within its session; -1 ends it.
+        /// The share session epoch; -1 closes the session.
         share_session_epoch: i32, in 0..;
-        /// Locks are renewed.
+        /// Whether the request renews acquisition locks.
         is_renew_ack: bool, in 2..;
         /// One entry for each topic.
         topics: Vec<AcknowledgeTopic>, in 0.., capped Topics;
     }
 
-    /// One topic's records.
+    /// One topic in the ShareAcknowledge request.
     struct AcknowledgeTopic {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<AcknowledgePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition's records.
+    /// One partition in the ShareAcknowledge request.
     struct AcknowledgePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What became of them.
+        /// The acknowledgements for this partition.
         acknowledgement_batches: Vec<AcknowledgementBatch>, in 0..;
     }
 
-    /// Whether that counts.
+    /// The ShareAcknowledge response.
     struct ShareAcknowledgeResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// For how long renewed records are the member's own.
+        /// The acquisition lock duration of renewed records, in milliseconds.
         acquisition_lock_timeout_ms: i32, in 2.., else ignored;
         /// One entry for each topic.
         responses: Vec<ShareAcknowledgeTopicResponse<'a>>, in 0.., capped Topics;
-        /// Where to reach the brokers named as current leaders.
+        /// The endpoints of the brokers listed in `current_leader` fields.
         node_endpoints: Vec<ShareNodeEndpoint<'a>>, in 0..;
     }
 
-    /// One topic.
+    /// One topic in the ShareAcknowledge response.
     struct ShareAcknowledgeTopicResponse<'a> {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<AcknowledgedPartition<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the ShareAcknowledge response.
     struct AcknowledgedPartition<'a> {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// Who leads the partition, if that is not this broker.
+        /// The partition's current leader, if it is another broker.
         current_leader: ShareLeader, in 0..;
     }
 }

@@ -1,7 +1,7 @@
-//! ShareFetch (key 78): a member of a share group gets records for itself, and says what became of those before.
+//! ShareFetch (key 78): acquires records for a share group member and acknowledges earlier ones.
 //!
-//! Served in versions 1 and 2, both flexible. Version 0 was early access. 2 takes no more records than wanted if asked, and
-//! renews locks (KIP-1206, KIP-1222).
+//! Supports versions 1 and 2, both flexible; v0 was early access. v2 adds a strict record limit and
+//! lock renewal (KIP-1206, KIP-1222).
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
@@ -9,37 +9,37 @@ use crate::ids::TopicId;
 pub mod head;
 
 crate::message! {
-    /// Which partitions to read, how much, and how long to wait for it.
+    /// The ShareFetch request.
     struct ShareFetchRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: Option<&'a str>, in 0..;
-        /// The member.
+        /// The member id.
         member_id: Option<&'a str>, in 0..;
-        /// The request's number within its session; 0 begins a new one, -1 ends it.
+        /// The share session epoch; 0 starts a new session and -1 closes it.
         share_session_epoch: i32, in 0..;
         /// How long to wait for records, in milliseconds.
         max_wait_ms: i32, in 0..;
-        /// Answer as soon as there is so much.
+        /// The minimum number of bytes to accumulate before responding.
         min_bytes: i32, in 0..;
-        /// Answer with no more than that, except that the first batch is always whole.
+        /// The response size limit in bytes. The first batch is always returned whole.
         max_bytes: i32 = i32::MAX, in 0..;
-        /// How many records to hand out.
+        /// The maximum number of records to acquire.
         max_records: i32, in 1..;
-        /// How many records a batch of acquired ones has at best.
+        /// The preferred number of records per acquired range.
         batch_size: i32, in 1..;
-        /// 0 goes beyond `max_records` to the end of a batch, 1 does not.
+        /// 0 may exceed `max_records` to reach a batch boundary; 1 enforces the limit.
         share_acquire_mode: i8, in 2.., else ignored;
-        /// Locks are renewed, and nothing is fetched.
+        /// Whether the request only renews acquisition locks and fetches nothing.
         is_renew_ack: bool, in 2..;
         /// One entry for each topic that is new in the session or has acknowledgements.
         topics: Vec<ShareFetchTopic>, in 0.., capped Topics;
-        /// Partitions to take out of the session.
+        /// Partitions to remove from the session.
         forgotten_topics_data: Vec<ShareForgottenTopic>, in 0.., capped Topics;
     }
 
     /// One topic to read.
     struct ShareFetchTopic {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<ShareFetchPartition>, in 0.., capped Partitions;
@@ -47,103 +47,105 @@ crate::message! {
 
     /// One partition to read.
     struct ShareFetchPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// How much to read of it.
+        /// The size limit for this partition, in bytes.
         partition_max_bytes: i32, in 0..=0;
-        /// What became of records that the member got before.
+        /// Acknowledgements of previously acquired records.
         acknowledgement_batches: Vec<AcknowledgementBatch>, in 0..;
     }
 
-    /// What became of records that lie one after the other.
+    /// The acknowledgement of a contiguous offset range.
     struct AcknowledgementBatch {
-        /// The first of them.
+        /// The first offset of the range.
         first_offset: i64, in 0..;
-        /// The last of them.
+        /// The last offset of the range, inclusive.
         last_offset: i64, in 0..;
-        /// One for all or one for each: 0 no record is there, 1 accepted, 2 given back, 3 rejected, 4 still at work.
+        /// One type for the whole range, or one per offset: 0 gap, 1 accept, 2 release, 3 reject, 4
+        /// renew.
         acknowledge_types: Vec<i8>, in 0..;
     }
 
-    /// Partitions of one topic to take out of the session.
+    /// One topic's partitions to remove from the session.
     struct ShareForgottenTopic {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// The records read.
+    /// The ShareFetch response.
     struct ShareFetchResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// For how long the records are the member's own.
+        /// The acquisition lock duration, in milliseconds.
         acquisition_lock_timeout_ms: i32, in 1..;
         /// One entry for each topic.
         responses: Vec<ShareFetchableTopicResponse<'a>>, in 0.., capped Topics;
-        /// Where to reach the brokers named as current leaders.
+        /// The endpoints of the brokers listed in `current_leader` fields.
         node_endpoints: Vec<ShareNodeEndpoint<'a>>, in 0..;
     }
 
-    /// One topic's records.
+    /// One topic in the ShareFetch response.
     struct ShareFetchableTopicResponse<'a> {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<SharePartitionData<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition's records.
+    /// One partition in the ShareFetch response.
     struct SharePartitionData<'a> {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 0..;
-        /// What went wrong with reading, if anything.
+        /// The fetch error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong with reading, for a human.
+        /// The fetch error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// What went wrong with the acknowledgements, if anything.
+        /// The acknowledgement error code, or `NONE` on success.
         acknowledge_error_code: ErrorCode, in 0..;
-        /// What went wrong with the acknowledgements, for a human.
+        /// The acknowledgement error message, if any.
         acknowledge_error_message: Option<&'a str>, in 0..;
-        /// Who leads the partition, if that is not this broker.
+        /// The partition's current leader, if it is another broker.
         current_leader: ShareLeader, in 0..;
-        /// Whole batches, back to back. Not all that is in them is the member's.
+        /// Concatenated record batches. They may include records that the member did not acquire.
         records: Option<&'a [u8]> = Some(&[]), in 0.., nullable 0..=0;
-        /// Which records are the member's own.
+        /// The offset ranges that the member acquired.
         acquired_records: Vec<AcquiredRecords>, in 0..;
     }
 
-    /// A hint that saves the client a metadata round trip.
+    /// The current leader and epoch, which saves the client a Metadata request.
     struct ShareLeader {
-        /// The leading broker, or -1.
+        /// The leader's broker id, or -1.
         leader_id: i32, in 0..;
         /// The leader's epoch, or -1.
         leader_epoch: i32, in 0..;
     }
 
-    /// Records that lie one after the other and were handed out equally often.
+    /// A contiguous range of acquired records with the same delivery count.
     struct AcquiredRecords {
-        /// The first of them.
+        /// The first offset of the range.
         first_offset: i64, in 0..;
-        /// The last of them.
+        /// The last offset of the range, inclusive.
         last_offset: i64, in 0..;
-        /// How often they were handed out, this time included.
+        /// The delivery count, including this delivery.
         delivery_count: i16, in 0..;
     }
 
-    /// Where to reach one broker.
+    /// A broker's endpoint.
     struct ShareNodeEndpoint<'a> {
-        /// The broker.
+        /// The broker id.
         node_id: i32, in 0..;
-        /// Its host name.
+        /// The broker's host name.
         host: &'a str, in 0..;
-        /// Its port.
+        /// The broker's port.
         port: i32, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack: Option<&'a str>, in 0..;
     }
 }

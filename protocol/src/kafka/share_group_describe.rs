@@ -1,64 +1,66 @@
-//! ShareGroupDescribe (key 77): the state and the members of share groups.
+//! ShareGroupDescribe (key 77): describes the state and members of share groups.
 //!
-//! Served in version 1, which is flexible. Version 0 was early access.
+//! Supports version 1, which is flexible. Version 0 was early access.
 
 use crate::error_code::ErrorCode;
 use crate::kafka::consumer_group_describe::MemberAssignment;
 
 crate::message! {
-    /// Groups to describe.
+    /// The ShareGroupDescribe request.
     struct ShareGroupDescribeRequest<'a> {
-        /// The groups.
+        /// The group ids.
         group_ids: Vec<&'a str>, in 0.., capped Groups;
-        /// Whether to say what the client may do with them.
+        /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
     }
 
-    /// The groups.
+    /// The ShareGroupDescribe response.
     struct ShareGroupDescribeResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
         groups: Vec<ShareGroupDescribed<'a>>, in 0.., capped Groups;
     }
 
-    /// One group.
+    /// One group in the ShareGroupDescribe response.
     struct ShareGroupDescribed<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// Its state.
+        /// The group state.
         group_state: &'a str, in 0..;
-        /// Its epoch.
+        /// The group epoch.
         group_epoch: i32, in 0..;
-        /// The epoch for which its partitions were shared out.
+        /// The epoch of the group's assignment.
         assignment_epoch: i32, in 0..;
         /// The assignor in use.
         assignor_name: &'a str, in 0..;
-        /// Its members.
+        /// The group's members.
         members: Vec<ShareGroupMember<'a>>, in 0..;
-        /// What the client may do with it, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the group; `i32::MIN` if not
+        /// requested.
         authorized_operations: i32 = i32::MIN, in 0..;
     }
 
-    /// One member.
+    /// One member in the ShareGroupDescribe response.
     struct ShareGroupMember<'a> {
-        /// Its id.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack_id: Option<&'a str>, in 0..;
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32, in 0..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// The topics it reads.
+        /// The topics that the member subscribes to.
         subscribed_topic_names: Vec<&'a str>, in 0.., capped Topics;
-        /// What it may read.
+        /// The member's assigned partitions.
         assignment: MemberAssignment<'a>, in 0..;
     }
 }

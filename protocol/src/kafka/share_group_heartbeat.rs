@@ -1,54 +1,55 @@
-//! ShareGroupHeartbeat (key 76): join, stay in, or leave a share group (KIP-932).
+//! ShareGroupHeartbeat (key 76): joins, heartbeats in or leaves a share group (KIP-932).
 //!
-//! Served in version 1, which is flexible. Version 0 was early access.
+//! Supports version 1, which is flexible. Version 0 was early access.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
 crate::message! {
-    /// A member that lives, and what has changed about it.
+    /// The ShareGroupHeartbeat request.
     struct ShareGroupHeartbeatRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// The member, which makes its id itself.
+        /// The client-generated member id.
         member_id: &'a str, in 0..;
         /// The member's epoch; 0 to join, -1 to leave.
         member_epoch: i32, in 0..;
-        /// The rack it stands in; null if unchanged.
+        /// The rack id; null if unchanged.
         rack_id: Option<&'a str>, in 0..;
-        /// The topics it reads; null if unchanged.
+        /// The topics that the member subscribes to; null if unchanged.
         subscribed_topic_names: Option<Vec<&'a str>>, in 0.., capped Topics;
     }
 
-    /// What the member shall do.
+    /// The ShareGroupHeartbeat response.
     struct ShareGroupHeartbeatResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// The member's id.
         member_id: Option<&'a str>, in 0..;
-        /// Its epoch from now on.
+        /// The new member epoch.
         member_epoch: i32, in 0..;
-        /// How often it shall send a heartbeat.
+        /// The heartbeat interval, in milliseconds.
         heartbeat_interval_ms: i32, in 0..;
-        /// What it may read; null if unchanged.
+        /// The member's assigned partitions; null if unchanged.
         assignment: Option<ShareAssignment>, in 0..;
     }
 
-    /// What a member may read.
+    /// A member's assigned partitions.
     struct ShareAssignment {
         /// One entry for each topic.
         topic_partitions: Vec<ShareTopicPartitions>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the ShareGroupHeartbeat response.
     struct ShareTopicPartitions {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 }

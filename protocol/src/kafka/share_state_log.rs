@@ -1,32 +1,32 @@
-//! The records of `__share_group_state`, byte for byte as Kafka writes them.
+//! The record formats of `__share_group_state`, byte-compatible with Kafka.
 //!
-//! Kafka writes snapshots and, in between, updates with what has changed. Here each record is a snapshot: the state of a
-//! partition is small, and a compacted topic then holds no more than one for each.
+//! Kafka writes snapshots with incremental updates in between. Corelog writes only snapshots: the
+//! state is small, and compaction then leaves one record per share-partition.
 
 use super::group_log::GroupValue;
 use crate::ids::TopicId;
 use crate::reader::{DecodeError, Limits, Reader};
 use crate::wire::{EncodeError, Version, Wire};
 
-/// The number in front of a snapshot's key, and the form of keys: plain lengths.
+/// The record type of a snapshot key, and the non-compact encoding of keys.
 const SNAPSHOT: Version = Version { number: 0, flexible: false };
 
-/// A group and a partition that it reads.
+/// The key of a share-partition: a group, a topic and a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShareKey<'a> {
-    /// The group.
+    /// The group id.
     pub group: &'a str,
-    /// The topic.
+    /// The topic id.
     pub topic: TopicId,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
 }
 
 impl<'a> ShareKey<'a> {
-    /// Reads the key of a snapshot. `None`: a kind of record that this build does not know.
+    /// Decodes a snapshot key. Returns `None` for an unknown record type.
     ///
     /// # Errors
-    /// It is cut off or carries more than it should.
+    /// Fails if the key is truncated or has trailing bytes.
     pub fn decode(bytes: &'a [u8]) -> Result<Option<Self>, DecodeError> {
         let mut from = Reader::new(bytes, Limits::REQUEST);
         if i16::decode(&mut from, SNAPSHOT)? != SNAPSHOT.number {
@@ -39,10 +39,10 @@ impl<'a> ShareKey<'a> {
         Ok(Some(Self { group, topic, partition }))
     }
 
-    /// Appends the key of a snapshot.
+    /// Appends the encoded snapshot key.
     ///
     /// # Errors
-    /// The group's name is longer than the format can say.
+    /// Fails if the group id exceeds the format's length limit.
     pub fn encode(&self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         SNAPSHOT.number.encode(into, SNAPSHOT)?;
         self.group.encode(into, SNAPSHOT)?;
@@ -50,43 +50,44 @@ impl<'a> ShareKey<'a> {
         self.partition.encode(into, SNAPSHOT)
     }
 
-    /// The text whose hash says in which partition of the topic the state lives.
+    /// Returns the string that is hashed to select the `__share_group_state` partition.
     pub fn home_text(&self) -> String {
         format!("{}:{}:{}", self.group, self.topic, self.partition)
     }
 }
 
 crate::message! {
-    /// How far a group has come in one partition.
+    /// A snapshot of one share-partition's state.
     struct ShareSnapshotValue {
-        /// How many snapshots there were before.
+        /// The number of earlier snapshots.
         snapshot_epoch: i32, in 0..;
-        /// Rises when the state is set by hand.
+        /// The state epoch, incremented when an administrator resets the state.
         state_epoch: i32, in 0..;
         /// The epoch of the partition's leader when this was written.
         leader_epoch: i32, in 0..;
-        /// Everything below is finished.
+        /// The share-partition start offset. Delivery of all earlier records is complete.
         start_offset: i64, in 0..;
-        /// When the first snapshot was written, in milliseconds since 1970.
+        /// When the first snapshot was written, in milliseconds since the Unix epoch.
         create_timestamp: i64, in 0..;
-        /// When this one was written, in milliseconds since 1970.
+        /// When this snapshot was written, in milliseconds since the Unix epoch.
         write_timestamp: i64, in 0..;
-        /// What is known of records from there on; others were never handed out.
+        /// The delivery state of records at or after the start offset. Unlisted records were never
+        /// delivered.
         state_batches: Vec<StateBatch>, in 0..;
     } tagged {
-        /// How many records from there on are finished, or -1.
+        /// The number of records at or after the start offset whose delivery is complete, or -1.
         0 => delivery_complete_count: i32 = -1, in 0..;
     }
 
-    /// Records that lie one after the other and are in the same state.
+    /// A contiguous range of records with the same delivery state.
     struct StateBatch {
-        /// The first of them.
+        /// The first offset of the range.
         first_offset: i64, in 0..;
-        /// The last of them.
+        /// The last offset of the range, inclusive.
         last_offset: i64, in 0..;
         /// 0 available, 2 acknowledged, 3 archiving, 4 archived.
         delivery_state: i8, in 0..;
-        /// How often they were handed out.
+        /// The delivery count.
         delivery_count: i16, in 0..;
     }
 }

@@ -1,6 +1,8 @@
-//! StreamsGroupDescribe (key 89): the state and the members of groups of Kafka Streams (KIP-1071).
+//! StreamsGroupDescribe (key 89): describes the state and members of Kafka Streams groups
+//! (KIP-1071).
 //!
-//! Served in versions 0 and 1, both flexible. 1 the assignor, and the topology's description if one is kept (KIP-1331).
+//! Supports versions 0 and 1, both flexible. Changes: v1 the assignor, and the topology's
+//! description if one is stored (KIP-1331).
 
 use crate::error_code::ErrorCode;
 use crate::kafka::streams_group_heartbeat::{
@@ -8,155 +10,157 @@ use crate::kafka::streams_group_heartbeat::{
 };
 
 crate::message! {
-    /// Groups to describe.
+    /// The StreamsGroupDescribe request.
     struct StreamsGroupDescribeRequest<'a> {
-        /// The groups.
+        /// The group ids.
         group_ids: Vec<&'a str>, in 0.., capped Groups;
-        /// Whether to say what the client may do with them.
+        /// Whether to include the client's authorized operations for each group.
         include_authorized_operations: bool, in 0..;
         /// Whether to send the topology's description.
         include_topology_description: bool, in 1..;
     }
 
-    /// The groups.
+    /// The StreamsGroupDescribe response.
     struct StreamsGroupDescribeResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
         /// One entry for each group.
         groups: Vec<StreamsGroupDescribed<'a>>, in 0.., capped Groups;
     }
 
-    /// One group.
+    /// One group in the StreamsGroupDescribe response.
     struct StreamsGroupDescribed<'a> {
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// Its state.
+        /// The group state.
         group_state: &'a str, in 0..;
-        /// Its epoch.
+        /// The group epoch.
         group_epoch: i32, in 0..;
-        /// The epoch of its target assignment.
+        /// The epoch of the group's target assignment.
         assignment_epoch: i32, in 0..;
-        /// What the application is made of; null if nothing can be said.
+        /// The application's topology; null if unavailable.
         topology: Option<DescribedTopology<'a>>, in 0..;
-        /// Its members.
+        /// The group's members.
         members: Vec<StreamsGroupMember<'a>>, in 0..;
-        /// What the client may do with it, as bits; `i32::MIN` if it did not ask.
+        /// A bit field of the client's authorized operations for the group; `i32::MIN` if not
+        /// requested.
         authorized_operations: i32 = i32::MIN, in 0..;
-        /// The topology's description, if one is kept.
+        /// The topology description, if one is stored.
         topology_description: Option<TopologyDescription<'a>>, in 1..;
-        /// 0 nobody asked for a description, 1 none is kept, 2 it cannot be had, 3 it is there.
+        /// 0 not requested, 1 not stored, 2 unavailable, 3 included.
         topology_description_status: i8, in 1..;
         /// The assignor in use.
         assignor_name: Option<&'a str>, in 1.., else ignored;
     }
 
-    /// What an application is made of.
+    /// The topology of a Streams application.
     struct DescribedTopology<'a> {
-        /// Its version.
+        /// The topology epoch.
         epoch: i32, in 0..;
-        /// Its parts; null while topics are missing.
+        /// The subtopologies; null while topics are missing.
         subtopologies: Option<Vec<DescribedSubtopology<'a>>>, in 0..;
     }
 
-    /// A part of an application.
+    /// One subtopology of a Streams application.
     struct DescribedSubtopology<'a> {
-        /// Its name.
+        /// The subtopology id.
         subtopology_id: &'a str, in 0..;
-        /// The topics it reads.
+        /// The source topics.
         source_topics: Vec<&'a str>, in 0.., capped Topics;
-        /// The topics by which it passes records on to other parts.
+        /// The repartition topics that the subtopology writes to.
         repartition_sink_topics: Vec<&'a str>, in 0.., capped Topics;
-        /// The topics that its state is written to.
+        /// The changelog topics of the subtopology's state stores.
         state_changelog_topics: Vec<StreamsTopic<'a>>, in 0.., capped Topics;
-        /// The topics by which it gets records from other parts.
+        /// The repartition topics that the subtopology reads.
         repartition_source_topics: Vec<StreamsTopic<'a>>, in 0.., capped Topics;
     }
 
-    /// One member.
+    /// One member in the StreamsGroupDescribe response.
     struct StreamsGroupMember<'a> {
-        /// Its id.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         instance_id: Option<&'a str>, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack_id: Option<&'a str>, in 0..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// The version of the topology that it knows.
+        /// The member's topology epoch.
         topology_epoch: i32, in 0..;
-        /// The process it is part of.
+        /// The id of the member's Streams process.
         process_id: &'a str, in 0..;
-        /// Where its state can be asked for.
+        /// The member's endpoint for interactive queries.
         user_endpoint: Option<StreamsEndpoint<'a>>, in 0..;
-        /// Where it stands, in words of the user's.
+        /// User-defined client tags that describe the member's location.
         client_tags: Vec<KeyValue<'a>>, in 0..;
-        /// How far the states of tasks are restored.
+        /// The cumulative changelog offsets of the member's tasks.
         task_offsets: Vec<TaskOffset<'a>>, in 0..;
-        /// How far there is to go.
+        /// The cumulative changelog end offsets of the member's tasks.
         task_end_offsets: Vec<TaskOffset<'a>>, in 0..;
-        /// What it holds.
+        /// The member's current assignment.
         assignment: StreamsAssignment<'a>, in 0..;
-        /// What it shall hold.
+        /// The member's target assignment.
         target_assignment: StreamsAssignment<'a>, in 0..;
-        /// Whether it speaks the classic protocol.
+        /// Whether the member uses the classic protocol.
         is_classic: bool, in 0..;
     }
 
     /// The tasks of a member.
     struct StreamsAssignment<'a> {
-        /// Those that it works on.
+        /// The member's active tasks.
         active_tasks: Vec<TaskIds<'a>>, in 0..;
-        /// Those whose state it keeps.
+        /// The member's standby tasks.
         standby_tasks: Vec<TaskIds<'a>>, in 0..;
-        /// Those whose state it fetches.
+        /// The member's warm-up tasks.
         warmup_tasks: Vec<TaskIds<'a>>, in 0..;
     }
 
-    /// A topology down to its nodes.
+    /// A detailed topology description, including processor nodes.
     struct TopologyDescription<'a> {
-        /// Its parts.
+        /// The subtopologies.
         subtopologies: Vec<SubtopologyDescription<'a>>, in 1..;
-        /// The states that every member has a copy of.
+        /// The global state stores, which every member replicates.
         global_stores: Vec<GlobalStoreDescription<'a>>, in 1..;
     }
 
-    /// A part of a topology.
+    /// The description of one subtopology.
     struct SubtopologyDescription<'a> {
-        /// Its name.
+        /// The subtopology id.
         subtopology_id: &'a str, in 1..;
-        /// Its nodes.
+        /// The subtopology's nodes.
         nodes: Vec<NodeDescription<'a>>, in 1..;
     }
 
     /// A node of a topology.
     struct NodeDescription<'a> {
-        /// Its name.
+        /// The node name.
         name: &'a str, in 1..;
-        /// 1 reads topics, 2 works, 3 writes to a topic.
+        /// 1 source, 2 processor, 3 sink.
         node_type: i8, in 1..;
-        /// The topics it reads.
+        /// The topics that a source node reads.
         source_topics: Vec<&'a str>, in 1.., capped Topics;
-        /// The topic it writes to.
+        /// The topic that a sink node writes to.
         sink_topic: Option<&'a str>, in 1..;
-        /// The states it uses.
+        /// The state stores that the node uses.
         stores: Vec<&'a str>, in 1..;
-        /// The nodes behind it.
+        /// The downstream nodes.
         successors: Vec<&'a str>, in 1..;
     }
 
-    /// A state that every member has a copy of.
+    /// A global state store, which every member replicates.
     struct GlobalStoreDescription<'a> {
-        /// The node that reads.
+        /// The source node.
         source: NodeDescription<'a>, in 1..;
-        /// The node that keeps the state.
+        /// The processor node that maintains the store.
         processor: NodeDescription<'a>, in 1..;
     }
 }

@@ -1,106 +1,108 @@
-//! StreamsGroupHeartbeat (key 88): join, stay in, or leave a group of Kafka Streams (KIP-1071).
+//! StreamsGroupHeartbeat (key 88): joins, heartbeats in or leaves a Kafka Streams group (KIP-1071).
 //!
-//! Served in versions 0 and 1, both flexible. 1 whether the broker wants the topology's description (KIP-1331), and one more
-//! status.
+//! Supports versions 0 and 1, both flexible. Changes: v1 whether the broker requests the topology's
+//! description (KIP-1331), and one more status.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// A member that lives, and what has changed about it.
+    /// The StreamsGroupHeartbeat request.
     struct StreamsGroupHeartbeatRequest<'a> {
-        /// The group: the application's id.
+        /// The group id, which is the application id.
         group_id: &'a str, in 0..;
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The member's epoch; 0 to join, -1 to leave, -2 for a static member that comes back.
+        /// The member epoch; 0 to join, -1 to leave, -2 for a static member that leaves
+        /// temporarily.
         member_epoch: i32, in 0..;
-        /// The newest word about endpoints that it has.
+        /// The epoch of the member's latest endpoint information.
         endpoint_information_epoch: i32, in 0..;
-        /// The name by which a static member comes back; null if unchanged.
+        /// The group instance id of a static member (KIP-345); null if unchanged.
         instance_id: Option<&'a str>, in 0..;
-        /// The rack it stands in; null if unchanged.
+        /// The rack id; null if unchanged.
         rack_id: Option<&'a str>, in 0..;
-        /// How long it may take to give tasks back, or -1 if unchanged.
+        /// The time allowed for revoking tasks, in milliseconds; -1 if unchanged.
         rebalance_timeout_ms: i32 = -1, in 0..;
-        /// What the application is made of; only who joins tells.
+        /// The application's topology; sent only when joining.
         topology: Option<StreamsTopology<'a>>, in 0..;
-        /// The tasks that it works on; null if unchanged.
+        /// The member's active tasks; null if unchanged.
         active_tasks: Option<Vec<TaskIds<'a>>>, in 0..;
-        /// The tasks whose state it keeps; null if unchanged.
+        /// The member's standby tasks; null if unchanged.
         standby_tasks: Option<Vec<TaskIds<'a>>>, in 0..;
-        /// The tasks whose state it fetches, to work on them soon; null if unchanged.
+        /// The member's warm-up tasks; null if unchanged.
         warmup_tasks: Option<Vec<TaskIds<'a>>>, in 0..;
-        /// The process it is part of; null if unchanged.
+        /// The id of the member's Streams process; null if unchanged.
         process_id: Option<&'a str>, in 0..;
-        /// Where its state can be asked for; null if nowhere, or unchanged.
+        /// The member's endpoint for interactive queries; null if there is none or it is unchanged.
         user_endpoint: Option<StreamsEndpoint<'a>>, in 0..;
-        /// Where it stands, in words of the user's; null if unchanged.
+        /// User-defined client tags that describe the member's location; null if unchanged.
         client_tags: Option<Vec<KeyValue<'a>>>, in 0..;
-        /// How far the states of tasks are restored; null if unchanged.
+        /// The cumulative changelog offsets of the member's tasks; null if unchanged.
         task_offsets: Option<Vec<TaskOffset<'a>>>, in 0..;
-        /// How far there is to go; null if unchanged.
+        /// The cumulative changelog end offsets of the member's tasks; null if unchanged.
         task_end_offsets: Option<Vec<TaskOffset<'a>>>, in 0..;
         /// Whether the whole application is to stop.
         shutdown_application: bool, in 0..;
     }
 
-    /// What an application is made of. A record of `__consumer_offsets` has the same form.
+    /// The topology of a Streams application. Also used as a `__consumer_offsets` record value.
     struct StreamsTopology<'a> {
-        /// Its version.
+        /// The topology epoch.
         epoch: i32, in 0..;
-        /// Its parts. Each of them is worked on in as many tasks as its topics have partitions.
+        /// The subtopologies. Each runs as one task per partition of its source topics.
         subtopologies: Vec<Subtopology<'a>>, in 0..;
     }
 
-    /// A part of an application that is connected to the others by topics only.
+    /// A subtopology, connected to the rest of the application only through topics.
     struct Subtopology<'a> {
-        /// Its name.
+        /// The subtopology id.
         subtopology_id: &'a str, in 0..;
-        /// The topics it reads.
+        /// The source topics.
         source_topics: Vec<&'a str>, in 0.., capped Topics;
-        /// The same as regular expressions.
+        /// Regular expressions for further source topics.
         source_topic_regex: Vec<&'a str>, in 0.., capped Topics;
-        /// The topics that its state is written to.
+        /// The changelog topics of the subtopology's state stores.
         state_changelog_topics: Vec<StreamsTopic<'a>>, in 0.., capped Topics;
-        /// The topics by which it passes records on to other parts.
+        /// The repartition topics that the subtopology writes to.
         repartition_sink_topics: Vec<&'a str>, in 0.., capped Topics;
-        /// The topics by which it gets records from other parts.
+        /// The repartition topics that the subtopology reads.
         repartition_source_topics: Vec<StreamsTopic<'a>>, in 0.., capped Topics;
         /// Topics that must have the same number of partitions.
         copartition_groups: Vec<CopartitionGroup>, in 0..;
     }
 
-    /// Topics that must have the same number of partitions, by their places in the lists of their part.
+    /// Topics that must have the same partition count, given as indexes into the subtopology's
+    /// lists.
     struct CopartitionGroup {
-        /// Among the topics it reads.
+        /// Indexes into the subtopology's `source_topics`.
         source_topics: Vec<i16>, in 0..;
-        /// Among the regular expressions.
+        /// Indexes into the subtopology's `source_topic_regex`.
         source_topic_regex: Vec<i16>, in 0..;
-        /// Among the topics by which it gets records from other parts.
+        /// Indexes into the subtopology's `repartition_source_topics`.
         repartition_source_topics: Vec<i16>, in 0..;
     }
 
-    /// A topic of the application's own.
+    /// An internal topic of a Streams application.
     struct StreamsTopic<'a> {
-        /// Its name.
+        /// The topic name.
         name: &'a str, in 0..;
-        /// How many partitions it must have; 0 if that follows from the others.
+        /// The required partition count; 0 if it is derived from other topics.
         partitions: i32, in 0..;
-        /// How many replicas it is made with; 0 for as many as other topics.
+        /// The replication factor; 0 for the default.
         replication_factor: i16, in 0..;
-        /// The settings it is made with.
+        /// The settings with which the topic is created.
         topic_configs: Vec<KeyValue<'a>>, in 0..;
     }
 
-    /// A name and what it stands for.
+    /// A key-value pair.
     struct KeyValue<'a> {
-        /// The name.
+        /// The key.
         key: &'a str, in 0..;
-        /// What it stands for.
+        /// The value.
         value: &'a str, in 0..;
     }
 
-    /// Where an application can be asked for its state.
+    /// An endpoint for interactive queries.
     struct StreamsEndpoint<'a> {
         /// The host.
         host: &'a str, in 0..;
@@ -108,95 +110,96 @@ crate::message! {
         port: u16, in 0..;
     }
 
-    /// Tasks of one part of the application.
+    /// The tasks of one subtopology.
     struct TaskIds<'a> {
-        /// The part.
+        /// The subtopology id.
         subtopology_id: &'a str, in 0..;
-        /// The partitions of its topics.
+        /// The tasks' partitions.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// How far the state of a task is restored, or is to be.
+    /// The current or end changelog offset of one task.
     struct TaskOffset<'a> {
-        /// The part of the application.
+        /// The subtopology id.
         subtopology_id: &'a str, in 0..;
-        /// The partition of its topics.
+        /// The task's partition.
         partition: i32, in 0..;
-        /// Offsets of all its topics together.
+        /// The sum of the offsets of the task's changelog topics.
         offset: i64, in 0..;
     }
 
-    /// What the member shall do.
+    /// The StreamsGroupHeartbeat response.
     struct StreamsGroupHeartbeatResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
         /// The member's id.
         member_id: &'a str, in 0..;
-        /// Its epoch from now on.
+        /// The new member epoch.
         member_epoch: i32, in 0..;
-        /// How often it shall send a heartbeat.
+        /// The heartbeat interval, in milliseconds.
         heartbeat_interval_ms: i32, in 0..;
-        /// What is called `acceptable_recovery_lag` now.
+        /// The version 0 form of `acceptable_recovery_lag`.
         acceptable_recovery_lag_legacy: i32, in 0..=0;
-        /// How often it shall tell how far states are restored.
+        /// The interval at which the member must report task offsets, in milliseconds.
         task_offset_interval_ms: i32, in 0..;
-        /// How far a state may be behind for its task to be worked on; -1 if the broker does not care.
+        /// The maximum state lag at which a task may become active; -1 if unused.
         acceptable_recovery_lag: i64 = -1, in 1.., else ignored;
-        /// What stands in the application's way, or is to be known.
+        /// Conditions that block or affect the application.
         status: Option<Vec<StreamsStatus<'a>>>, in 0..;
-        /// The tasks to work on; null if unchanged.
+        /// The member's active tasks; null if unchanged.
         active_tasks: Option<Vec<TaskIds<'a>>>, in 0..;
-        /// The tasks whose state it shall keep; null if unchanged.
+        /// The member's standby tasks; null if unchanged.
         standby_tasks: Option<Vec<TaskIds<'a>>>, in 0..;
-        /// The tasks whose state it shall fetch; null if unchanged.
+        /// The member's warm-up tasks; null if unchanged.
         warmup_tasks: Option<Vec<TaskIds<'a>>>, in 0..;
-        /// Whether the broker wants the topology's description.
+        /// Whether the broker requests the topology description.
         topology_description_required: bool, in 1..;
-        /// How new the word about endpoints is.
+        /// The epoch of the endpoint information.
         endpoint_information_epoch: i32, in 0..;
-        /// Which member can be asked for what; null if unchanged.
+        /// The partitions served by each interactive query endpoint; null if unchanged.
         partitions_by_user_endpoint: Option<Vec<EndpointToPartitions<'a>>>, in 0..;
     }
 
-    /// Something that is to be known of the group.
+    /// A status condition of the group.
     struct StreamsStatus<'a> {
-        /// What it is, by its number.
+        /// The status code.
         status_code: i8, in 0..;
-        /// The same for a human.
+        /// A human-readable description of the status.
         status_detail: &'a str, in 0..;
     }
 
-    /// What one member can be asked for.
+    /// The partitions that one member serves for interactive queries.
     struct EndpointToPartitions<'a> {
-        /// Where.
+        /// The member's endpoint.
         user_endpoint: StreamsEndpoint<'a>, in 0..;
-        /// The partitions of the tasks that it works on.
+        /// The partitions of the member's active tasks.
         active_partitions: Vec<EndpointPartitions<'a>>, in 0..;
-        /// The partitions of the other tasks whose state it has.
+        /// The partitions of the other tasks for which the member has state.
         standby_partitions: Vec<EndpointPartitions<'a>>, in 0..;
     }
 
-    /// Partitions of one topic.
+    /// One topic in the StreamsGroupHeartbeat response.
     struct EndpointPartitions<'a> {
-        /// The topic.
+        /// The topic name.
         topic: &'a str, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0..;
     }
 }
 
 impl<'a> Subtopology<'a> {
-    /// The topics it reads, whoever writes them.
+    /// Iterates over the subtopology's source topics, including repartition topics.
     pub fn sources(&self) -> impl Iterator<Item = &'a str> {
         let passed_on = self.repartition_source_topics.iter().map(|topic| topic.name);
         self.source_topics.iter().copied().chain(passed_on)
     }
 
-    /// Every topic that it reads or writes for the application's own sake.
+    /// Iterates over the subtopology's source, repartition and changelog topics.
     pub fn topics(&self) -> impl Iterator<Item = &'a str> {
         let written = self.repartition_sink_topics.iter().copied();
         self.sources().chain(written).chain(self.state_changelog_topics.iter().map(|it| it.name))

@@ -1,48 +1,49 @@
-//! SyncGroup (key 14): the leader hands out the work of a generation, and every member receives its share.
+//! SyncGroup (key 14): distributes the group leader's assignment to the members of a classic group.
 //!
-//! Served in versions 0 to 5. 1 throttle time; 3 static members (KIP-345); 4 flexible; 5 protocol type and name
-//! (KIP-559).
+//! Supports versions 0 to 5. Changes: v1 throttle time; v3 static members (KIP-345); v4 flexible;
+//! v5 protocol type and name (KIP-559).
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// A member that wants its share; the leader brings everybody's.
+    /// The SyncGroup request.
     struct SyncGroupRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
-        /// The generation that the member knows.
+        /// The member's current generation id.
         generation_id: i32, in 0..;
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         group_instance_id: Option<&'a str>, in 3..;
-        /// The kind of group, if the member wants it compared.
+        /// The protocol type, if the member wants it validated.
         protocol_type: Option<&'a str>, in 5.., else ignored;
-        /// The protocol, if the member wants it compared.
+        /// The protocol name, if the member wants it validated.
         protocol_name: Option<&'a str>, in 5.., else ignored;
         /// One entry for each member, from the leader only.
         assignments: Vec<SyncGroupRequestAssignment<'a>>, in 0..;
     }
 
-    /// One member's share.
+    /// One member's assignment.
     struct SyncGroupRequestAssignment<'a> {
-        /// The member.
+        /// The member id.
         member_id: &'a str, in 0..;
-        /// Its share; opaque to the broker.
+        /// The assignment; opaque to the broker.
         assignment: &'a [u8], in 0..;
     }
 
-    /// The member's share.
+    /// The SyncGroup response.
     struct SyncGroupResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 1.., else ignored;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// The kind of group.
+        /// The group's protocol type.
         protocol_type: Option<&'a str>, in 5.., else ignored;
         /// The protocol.
         protocol_name: Option<&'a str>, in 5.., else ignored;
-        /// The share; opaque to the broker.
+        /// The member's assignment; opaque to the broker.
         assignment: &'a [u8], in 0..;
     }
 }

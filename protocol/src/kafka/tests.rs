@@ -1,8 +1,8 @@
-//! Every message in every version: against Kafka's definitions, read back, and against garbage; some against another
-//! implementation of the protocol.
+//! Tests every message version against Kafka's definitions, in round trips and with random input.
+//! Some messages are also compared with the `kafka-protocol` crate (the oracle).
 //!
-//! Each message is filled so that every field the version carries has a value of its own. Our bytes must be read by the
-//! oracle, mean the same there field by field, and be written again byte for byte; so must be read by ourselves.
+//! Each sample gives every field of the version a distinct value. The oracle must decode the bytes
+//! to the same field values and re-encode them identically.
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
@@ -19,7 +19,8 @@ mod definitions;
 mod facts;
 use facts::facts;
 
-/// The ways to fill a message: booleans true, booleans false, and everything null or empty that may be.
+/// The samplers used to fill a message: booleans true, booleans false, and everything null or empty
+/// where allowed.
 const FILLINGS: [fn() -> Sampler; 3] =
     [|| Sampler::new(true, false), || Sampler::new(false, false), || Sampler::new(false, true)];
 
@@ -41,7 +42,7 @@ fn samples<T>(
     })
 }
 
-/// A sample request of ours: what it says, and its bytes.
+/// Returns the `Debug` text and the encoding of a sample request.
 fn request(api: Api, sampler: &mut Sampler, version: Version) -> (String, Vec<u8>) {
     let message = AnyRequest::sample(api, sampler, version);
     let mut bytes = Vec::new();
@@ -49,7 +50,7 @@ fn request(api: Api, sampler: &mut Sampler, version: Version) -> (String, Vec<u8
     (format!("{message:?}"), bytes)
 }
 
-/// A sample response of ours: what it says, and its bytes.
+/// Returns the `Debug` text and the encoding of a sample response.
 fn response(api: Api, sampler: &mut Sampler, version: Version) -> (String, Vec<u8>) {
     let message = AnyResponse::sample(api, sampler, version);
     let mut bytes = Vec::new();
@@ -57,8 +58,8 @@ fn response(api: Api, sampler: &mut Sampler, version: Version) -> (String, Vec<u
     (format!("{message:?}"), bytes)
 }
 
-/// Compares one message with the oracle's, except for fields `skipped` because only one side has them. Says how many
-/// versions were compared.
+/// Compares one message with the oracle's, ignoring the `skipped` fields that only one side has.
+/// Returns the number of versions compared.
 fn check<Theirs: Message + Decodable + Encodable + Debug>(
     api: Api,
     ours: fn(Api, &mut Sampler, Version) -> (String, Vec<u8>),
@@ -72,10 +73,10 @@ fn check<Theirs: Message + Decodable + Encodable + Debug>(
         let at = format!("v{}: {said}", version.number);
         let mut input = Bytes::from(bytes.clone());
         let read = Theirs::decode(&mut input, version.number).expect(&at);
-        assert!(!input.has_remaining(), "they left {} bytes: {at}", input.remaining());
+        assert!(!input.has_remaining(), "the oracle left {} bytes: {at}", input.remaining());
         let mut again = BytesMut::new();
         read.encode(&mut again, version.number).expect(&at);
-        assert_eq!(&again[..], &bytes[..], "they write it otherwise: {at}\n{read:?}");
+        assert_eq!(&again[..], &bytes[..], "the oracle encodes it differently: {at}\n{read:?}");
         assert_eq!(facts(&said, skipped), facts(&format!("{read:?}"), skipped), "{at}");
     }
     compared
@@ -92,8 +93,8 @@ macro_rules! check_all {
     };
 }
 
-/// That the fields are Kafka's, `definitions` shows for every message. These few have every kind of field and every way to
-/// nest them; with them, what is written for a field is what another implementation reads.
+/// `definitions` checks the schema of every message. These few messages cover every field type and
+/// nesting, so they suffice to check the byte encoding against another implementation.
 #[test]
 fn the_bytes_of_each_kind_of_field_are_the_oracles() {
     let compared = check_all! {
@@ -107,7 +108,7 @@ fn the_bytes_of_each_kind_of_field_are_the_oracles() {
         ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
         DescribeTopicPartitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse;
     };
-    // Versions newer than the oracle: so many of each API's requests, and of its responses.
+    // (API, request versions newer than the oracle, response versions newer than the oracle)
     let newer = [(Api::OffsetCommit, 1, 0), (Api::ApiVersions, 1, 1)];
     for (api, requests, responses) in compared {
         let missing = newer.iter().find(|(of, ..)| *of == api);
@@ -146,22 +147,24 @@ fn every_message_is_read_back_as_it_was_written() {
     }
 }
 
-/// Reads bytes as every message in every version; what can be read must be writable and read the same again.
+/// Decodes `bytes` as every message in every version. Any successful result must round-trip.
 fn read_as_everything(bytes: &[u8]) {
     for &api in Api::ALL {
         for version in versions(api) {
             if let Ok(request) = AnyRequest::decode(api, &mut Reader::request(bytes), version) {
                 let mut again = Vec::new();
-                request.encode(&mut again, version).expect("what was read can be written");
-                // Unknown tags are gone; the memory budget of the bytes as they came must not be.
+                request.encode(&mut again, version).expect("a decoded message can be encoded");
+                // Re-encoding drops unknown tagged fields. Pad to the original length to keep the
+                // same memory budget.
                 again.resize(again.len().max(bytes.len()), 0);
                 let reread = AnyRequest::decode(api, &mut Reader::request(&again), version);
                 assert_eq!(reread, Ok(request), "{api} v{}", version.number);
             }
             if let Ok(response) = AnyResponse::decode(api, &mut Reader::response(bytes), version) {
                 let mut again = Vec::new();
-                response.encode(&mut again, version).expect("what was read can be written");
-                // Unknown tags are gone; the memory budget of the bytes as they came must not be.
+                response.encode(&mut again, version).expect("a decoded message can be encoded");
+                // Re-encoding drops unknown tagged fields. Pad to the original length to keep the
+                // same memory budget.
                 again.resize(again.len().max(bytes.len()), 0);
                 let reread = AnyResponse::decode(api, &mut Reader::response(&again), version);
                 assert_eq!(reread, Ok(response), "{api} v{}", version.number);
@@ -183,7 +186,7 @@ proptest::proptest! {
     }
 }
 
-/// A bomb is a count that promises more than the message holds. Each sample gets one at every place.
+/// Writes a huge count (a "bomb") at every position of each sample request.
 #[test]
 fn a_bomb_at_any_place_is_refused_or_harmless() {
     let bombs: [&[u8]; 4] = [
@@ -207,7 +210,7 @@ fn a_bomb_at_any_place_is_refused_or_harmless() {
                         AnyRequest::decode(api, &mut Reader::request(&bytes), version).is_err(),
                     );
                 }
-                // Cut off there, it is never whole.
+                // A request truncated at this position must fail to decode.
                 let cut = AnyRequest::decode(api, &mut Reader::request(&bytes[..place]), version);
                 assert!(
                     matches!(
@@ -219,10 +222,11 @@ fn a_bomb_at_any_place_is_refused_or_harmless() {
             }
         }
     }
-    assert!(refused > 10_000, "only {refused} bombs were refused");
+    assert!(refused > 10_000, "only {refused} bombs were rejected");
 }
 
-/// The memory budget is for liars: many items with names of a single letter stay within it.
+/// The memory budget targets malicious input. Valid messages with many one-character names must
+/// stay within it.
 #[test]
 fn honest_messages_stay_within_their_memory_budget() {
     for &api in Api::ALL {
@@ -247,7 +251,7 @@ fn honest_messages_stay_within_their_memory_budget() {
     }
 }
 
-/// A newer peer may tag fields that we have never heard of, in every structure.
+/// A newer peer may add unknown tagged fields to any structure.
 #[test]
 fn tags_of_a_newer_peer_are_passed_over() {
     let unknown =
@@ -259,10 +263,10 @@ fn tags_of_a_newer_peer_are_passed_over() {
     request.topics = Some(vec![topic]);
     request.unknown_tagged_fields = unknown();
     let mut bytes = BytesMut::new();
-    request.encode(&mut bytes, 12).expect("it can be said");
+    request.encode(&mut bytes, 12).expect("encodable");
     let version = Api::Metadata.version(12).expect("a served version");
     let mut from = Reader::request(&bytes);
-    let read = metadata::MetadataRequest::decode(&mut from, version).expect("tags are passed over");
+    let read = metadata::MetadataRequest::decode(&mut from, version).expect("unknown tags are skipped");
     assert_eq!(from.finish(), Ok(()));
     let topics = read.topics.expect("one topic");
     assert_eq!(topics.iter().map(|topic| topic.name).collect::<Vec<_>>(), [Some("orders")]);

@@ -1,6 +1,7 @@
-//! The records of `__transaction_state`, byte for byte as Kafka writes them: `kafka-dump-log.sh` reads this topic, too.
+//! The record formats of `__transaction_state`, byte-compatible with Kafka because
+//! `kafka-dump-log.sh` also reads the topic.
 //!
-//! There is one kind of key, a transactional id. A record without a value says that the id is forgotten.
+//! The only key type is a transactional id. A record with a null value deletes that id.
 
 use super::group_log::GroupValue;
 use crate::reader::{DecodeError, Limits, Reader};
@@ -9,10 +10,10 @@ use crate::wire::{EncodeError, Version, Wire};
 /// The only version of the key, with plain lengths.
 const KEY: Version = Version { number: 0, flexible: false };
 
-/// Reads a key: a transactional id. `None`: a kind of record that this build does not know.
+/// Decodes a key to its transactional id. Returns `None` for an unknown record type.
 ///
 /// # Errors
-/// It is cut off or carries more than it should.
+/// Fails if the key is truncated or has trailing bytes.
 pub fn read_key(bytes: &[u8]) -> Result<Option<&str>, DecodeError> {
     let mut from = Reader::new(bytes, Limits::REQUEST);
     if i16::decode(&mut from, KEY)? != KEY.number {
@@ -23,38 +24,39 @@ pub fn read_key(bytes: &[u8]) -> Result<Option<&str>, DecodeError> {
     Ok(Some(id))
 }
 
-/// Appends the key of a transactional id.
+/// Appends the key for a transactional id.
 ///
 /// # Errors
-/// It is longer than the format can say.
+/// Fails if `id` exceeds the format's length limit.
 pub fn write_key(id: &str, into: &mut Vec<u8>) -> Result<(), EncodeError> {
     KEY.number.encode(into, KEY)?;
     id.encode(into, KEY)
 }
 
 crate::message! {
-    /// What is known of a transactional id.
+    /// The persisted state of a transactional id.
     struct TransactionLogValue<'a> {
-        /// Its producer.
+        /// The producer id.
         producer_id: i64, in 0..;
         /// The producer's epoch.
         producer_epoch: i16, in 0..;
-        /// After how long its transactions are aborted, in milliseconds.
+        /// The transaction timeout, in milliseconds.
         transaction_timeout_ms: i32, in 0..;
         /// 0 Empty, 1 Ongoing, 2 PrepareCommit, 3 PrepareAbort, 4 CompleteCommit, 5 CompleteAbort.
         transaction_status: i8, in 0..;
-        /// What the transaction writes to; null before the first one.
+        /// The partitions in the transaction; null before the first transaction.
         transaction_partitions: Option<Vec<PartitionsSchema<'a>>>, in 0..;
-        /// When this was written, in milliseconds since 1970.
+        /// When this record was written, in milliseconds since the Unix epoch.
         transaction_last_update_timestamp_ms: i64, in 0..;
-        /// When the transaction began, in milliseconds since 1970, or -1.
+        /// When the transaction began, in milliseconds since the Unix epoch, or -1.
         transaction_start_timestamp_ms: i64, in 0..;
     } tagged {
-        /// The producer before this one, whose epochs ran out, or -1.
+        /// The previous producer id, whose epochs were exhausted, or -1.
         0 => previous_producer_id: i64 = -1, in 1.., else ignored;
-        /// The producer of the next transaction, if it is another one, or -1.
+        /// The producer id for the next transaction if it changes, or -1.
         1 => next_producer_id: i64 = -1, in 1.., else ignored;
-        /// By which rules the client ends its transactions: from 2 on with an epoch for each (KIP-890).
+        /// The client's transaction version. From version 2, each transaction bumps the epoch
+        /// (KIP-890).
         2 => client_transaction_version: i16, in 1.., else ignored;
         /// The epoch of the next producer, or -1.
         3 => next_producer_epoch: i16 = -1, in 1.., else ignored;
@@ -62,9 +64,9 @@ crate::message! {
 
     /// One topic's partitions.
     struct PartitionsSchema<'a> {
-        /// The topic, by name.
+        /// The topic name.
         topic: &'a str, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partition_ids: Vec<i32>, in 0..;
     }
 }

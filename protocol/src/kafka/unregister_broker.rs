@@ -1,23 +1,24 @@
-//! UnregisterBroker (key 64): forget a broker that will not come back.
+//! UnregisterBroker (key 64): removes a broker's registration.
 //!
-//! Served in version 0, flexible.
+//! Supports version 0, flexible.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// The broker to forget.
+    /// The UnregisterBroker request.
     struct UnregisterBrokerRequest {
-        /// Its number.
+        /// The broker id.
         broker_id: i32, in 0..;
     }
 
-    /// What became of it.
+    /// The UnregisterBroker response.
     struct UnregisterBrokerResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

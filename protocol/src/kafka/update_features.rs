@@ -1,52 +1,53 @@
-//! UpdateFeatures (key 57): change the levels of features that the cluster has agreed on (KIP-584).
+//! UpdateFeatures (key 57): changes the cluster's finalized feature levels (KIP-584).
 //!
-//! Served in versions 0 to 2, all flexible. 1 kinds of upgrades, and requests that only ask (KIP-778); 2 one result for
-//! the whole request.
+//! Supports versions 0 to 2, all flexible. v1 adds upgrade types and validate-only requests
+//! (KIP-778); v2 returns one result for the whole request.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// Levels to change: all of them, or none.
+    /// The UpdateFeatures request. Either all updates are applied or none.
     struct UpdateFeaturesRequest<'a> {
         /// How long the change may take, in milliseconds.
         timeout_ms: i32 = 60000, in 0..;
         /// One entry for each feature.
         feature_updates: Vec<FeatureUpdateKey<'a>>, in 0..;
-        /// Only say what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool, in 1..;
     }
 
     /// One feature's new level.
     struct FeatureUpdateKey<'a> {
-        /// The feature.
+        /// The feature name.
         feature: &'a str, in 0..;
-        /// Its new level; 0 takes the feature out of use.
+        /// The new level; 0 disables the feature.
         max_version_level: i16, in 0..;
-        /// Whether the level may fall.
+        /// Whether the level may be lowered.
         allow_downgrade: bool, in 0..=0;
-        /// 1 the level may only rise, 2 it may fall if nothing is lost by that, 3 it may fall in any case.
+        /// 1 upgrade only, 2 safe (lossless) downgrade, 3 unsafe downgrade.
         upgrade_type: i8 = 1, in 1..;
     }
 
-    /// What became of the request.
+    /// The UpdateFeatures response.
     struct UpdateFeaturesResponse<'a> {
-        /// How long the client was held back because of a quota, in milliseconds.
+        /// The time for which the client is throttled because of a quota violation, in
+        /// milliseconds.
         throttle_time_ms: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
-        /// One entry for each feature, if nothing went wrong.
+        /// One entry for each feature, if the request succeeded.
         results: Vec<UpdatableFeatureResult<'a>>, in 0..=1, else ignored;
     }
 
-    /// What became of one feature.
+    /// The result for one feature.
     struct UpdatableFeatureResult<'a> {
-        /// The feature.
+        /// The feature name.
         feature: &'a str, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

@@ -1,66 +1,67 @@
-//! WriteShareGroupState (key 85): how far a share group has come, for the broker that keeps it. Between brokers only.
+//! WriteShareGroupState (key 85): writes share-partition state to the share coordinator
+//! (inter-broker only).
 //!
-//! Served in versions 0 and 1, both flexible. 1 says how many records are finished. Here what is written replaces all that was
-//! there before.
+//! Supports versions 0 and 1, both flexible. v1 adds the delivery complete count. In Corelog each
+//! write replaces the whole previous state.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 use crate::kafka::share_state_log::StateBatch;
 
 crate::message! {
-    /// States to keep.
+    /// The WriteShareGroupState request.
     struct WriteShareGroupStateRequest<'a> {
-        /// The group.
+        /// The group id.
         group_id: &'a str, in 0..;
         /// One entry for each topic.
         topics: Vec<WriteStateTopic>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the WriteShareGroupState request.
     struct WriteStateTopic {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<WriteStatePartition>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the WriteShareGroupState request.
     struct WriteStatePartition {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// Rises when the state is set by hand.
+        /// The state epoch, incremented when an administrator resets the state.
         state_epoch: i32, in 0..;
-        /// The epoch of the partition's leader, which asks.
+        /// The requesting leader's epoch.
         leader_epoch: i32, in 0..;
-        /// Everything below is finished.
+        /// The share-partition start offset. Delivery of all earlier records is complete.
         start_offset: i64, in 0..;
-        /// How many records from there on are finished, or -1.
+        /// The number of records at or after the start offset whose delivery is complete, or -1.
         delivery_complete_count: i32 = -1, in 1.., else ignored;
-        /// What is known of records from there on.
+        /// The delivery state of records at or after the start offset.
         state_batches: Vec<StateBatch>, in 0..;
     }
 
-    /// What became of it.
+    /// The WriteShareGroupState response.
     struct WriteShareGroupStateResponse<'a> {
         /// One entry for each topic.
         results: Vec<WriteStateResult<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic.
+    /// One topic in the WriteShareGroupState response.
     struct WriteStateResult<'a> {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
         /// One entry for each partition.
         partitions: Vec<WriteStatePartitionResult<'a>>, in 0.., capped Partitions;
     }
 
-    /// One partition.
+    /// One partition in the WriteShareGroupState response.
     struct WriteStatePartitionResult<'a> {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 0..;
-        /// What went wrong, for a human.
+        /// The error message, if any.
         error_message: Option<&'a str>, in 0..;
     }
 }

@@ -1,68 +1,69 @@
-//! WriteTxnMarkers (key 27): transactions have ended, and partitions are to say so.
+//! WriteTxnMarkers (key 27): writes commit or abort markers to partitions.
 //!
-//! Served in versions 1 and 2, both flexible. 2 says by which rules the producer's epoch rises (KIP-1228). The home of a
-//! transaction asks the leaders; so does an operator who ends a transaction that nobody else does.
+//! Supports versions 1 and 2, both flexible. v2 adds the transaction version (KIP-1228). Sent to
+//! partition leaders by the transaction coordinator, or by an operator to end a hanging
+//! transaction.
 
 use crate::error_code::ErrorCode;
 
 crate::message! {
-    /// The markers to be written.
+    /// The WriteTxnMarkers request.
     struct WriteTxnMarkersRequest<'a> {
         /// One entry for each transaction.
         markers: Vec<WritableTxnMarker<'a>>, in 1.., capped Groups;
     }
 
-    /// How one transaction has ended, and where it wrote.
+    /// The result of one transaction and the partitions it wrote to.
     struct WritableTxnMarker<'a> {
-        /// The producer.
+        /// The producer id.
         producer_id: i64, in 1..;
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16, in 1..;
-        /// Whether its records count.
+        /// True for a commit, false for an abort.
         transaction_result: bool, in 1..;
         /// One entry for each topic.
         topics: Vec<WritableTxnMarkerTopic<'a>>, in 1.., capped Topics;
-        /// The epoch of the transaction's home.
+        /// The transaction coordinator's epoch.
         coordinator_epoch: i32, in 1..;
-        /// From 2 on the producer's epoch rises with each transaction.
+        /// The transaction version. From version 2, each transaction bumps the producer epoch.
         transaction_version: i8, in 2.., else ignored;
     }
 
-    /// One topic's partitions.
+    /// One topic in the WriteTxnMarkers request.
     struct WritableTxnMarkerTopic<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 1..;
-        /// The partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32>, in 1.., capped Partitions;
     }
 
-    /// What became of the markers.
+    /// The WriteTxnMarkers response.
     struct WriteTxnMarkersResponse<'a> {
         /// One entry for each transaction.
         markers: Vec<WritableTxnMarkerResult<'a>>, in 1.., capped Groups;
     }
 
-    /// One transaction's markers.
+    /// One transaction in the WriteTxnMarkers response.
     struct WritableTxnMarkerResult<'a> {
-        /// The producer.
+        /// The producer id.
         producer_id: i64, in 1..;
         /// One entry for each topic.
         topics: Vec<WritableTxnMarkerTopicResult<'a>>, in 1.., capped Topics;
     }
 
-    /// One topic's markers.
+    /// One topic in the WriteTxnMarkers response.
     struct WritableTxnMarkerTopicResult<'a> {
-        /// The topic, by name.
+        /// The topic name.
         name: &'a str, in 1..;
         /// One entry for each partition.
         partitions: Vec<WritableTxnMarkerPartitionResult>, in 1.., capped Partitions;
     }
 
-    /// One partition's marker.
+    /// One partition in the WriteTxnMarkers response.
     struct WritableTxnMarkerPartitionResult {
-        /// The partition.
+        /// The partition index.
         partition_index: i32, in 1..;
-        /// What went wrong, if anything.
+        /// The error code, or `NONE` on success.
         error_code: ErrorCode, in 1..;
     }
 }

@@ -1,4 +1,5 @@
-//! Brokers and their controller: heartbeat (kind 97), follow (98) and decide (99). See `docs/replication.md`.
+//! Broker-to-controller messages: heartbeat (kind 97), follow (98) and decide (99). See
+//! `docs/replication.md`.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -6,86 +7,90 @@ use super::generated::corelog::native as generated;
 use super::parts::no_payload;
 use crate::BrokerState;
 
-/// A broker says that it lives.
+/// A broker's heartbeat to the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Which one.
+    /// The broker id.
     pub broker: i32,
-    /// The epoch of its registration.
+    /// The broker epoch.
     pub epoch: i64,
-    /// The metadata that all its shards have applied: every record below this version.
+    /// All of the broker's shards have applied every metadata record below this version.
     pub version: i64,
-    /// Whether it wants to stop, and hand over before.
+    /// Whether the broker requests a controlled shutdown.
     pub leaving: bool,
 }
 
-/// What the controller makes of it. For a registration that counts no more it refuses instead, with
-/// [`StaleBrokerEpoch`](crate::ErrorCode::StaleBrokerEpoch).
+/// The controller's response to a heartbeat. A stale broker epoch gets a
+/// [`StaleBrokerEpoch`](crate::ErrorCode::StaleBrokerEpoch) error instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HeartbeatAnswer {
-    /// What the broker may do.
+    /// The broker's current state.
     pub state: BrokerState,
-    /// The term of the controller that answers.
+    /// The controller's Raft term.
     pub controller_epoch: i32,
-    /// The metadata that is committed: every record below this version.
+    /// Every metadata record below this version is committed.
     pub version: i64,
 }
 
-/// Asks for metadata from a version on.
+/// A request for metadata records starting at a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Follow {
-    /// Who asks; -1 for somebody who is no broker.
+    /// The requesting broker's id; -1 if the sender is not a broker.
     pub broker: i32,
-    /// Where the next record is missing.
+    /// The offset of the first record to fetch.
     pub version: i64,
-    /// How many milliseconds to wait if there is none yet.
+    /// The maximum time to wait for a new record, in milliseconds.
     pub wait_ms: u32,
-    /// How large the answer's payload may be; one batch is always sent.
+    /// The payload size limit in bytes. At least one batch is always returned.
     pub bytes_max: u32,
-    /// The snapshot that is being read, if the last answer brought a part of one: its
-    /// [`end`](FollowAnswer::end) and how many batches of it are there.
+    /// To continue a partially fetched snapshot: its [`end`](FollowResponse::end) version and the
+    /// number of batches already received.
     pub part: Option<(i64, u32)>,
 }
 
-/// Says what the payload is: whole batches of the metadata log, or of a snapshot.
+/// The response to a [`FollowRequest`]. The payload holds whole batches of the metadata log or of a
+/// snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowAnswer {
-    /// The version at which the payload begins; 0 for a snapshot.
+    /// The metadata version before applying the payload; 0 for a snapshot.
     pub start: i64,
-    /// The version that it leads to; equal to `start` if there is nothing new.
+    /// The metadata version after applying the payload; equal to `start` if there are no new
+    /// records.
     pub end: i64,
-    /// Set if the log no longer has what was asked for: what is known is to be replaced.
+    /// Set if the requested records are no longer in the log. The snapshot replaces the receiver's
+    /// image.
     pub snapshot: Option<Part>,
 }
 
-/// Which batches of a snapshot a payload holds.
+/// The position of a payload within a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// The place of its first batch. 0 also when the snapshot that was being read is gone and a newer one begins.
+    /// The index of the payload's first batch. Restarts at 0 if a newer snapshot has replaced the
+    /// one being fetched.
     pub first: u32,
-    /// How many batches the whole snapshot has.
+    /// The total number of batches in the snapshot.
     pub of: u32,
 }
 
-/// A request for the controller; the payload is the command's bytes.
+/// A command for the controller; the payload is the encoded command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decide {
-    /// How many milliseconds the answer may take.
+    /// The request timeout, in milliseconds.
     pub timeout_ms: u32,
 }
 
-/// The answer to a request; the payload is the reply's bytes.
+/// The response to a [`DecideRequest`]; the payload is the encoded reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecideAnswer {
-    /// The reply holds for whoever has applied every record below this version.
+    /// The command's effects are visible once every metadata record below this version is applied.
     pub version: i64,
 }
 
 impl Heartbeat {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -98,10 +103,10 @@ impl Heartbeat {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::HeartbeatRequest<'_>>(Kind::Heartbeat, false)?;
         no_payload(frame)?;
@@ -115,10 +120,10 @@ impl Heartbeat {
 }
 
 impl HeartbeatAnswer {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -136,17 +141,17 @@ impl HeartbeatAnswer {
         })
     }
 
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::HeartbeatAnswer<'_>>(Kind::Heartbeat, true)?;
         no_payload(frame)?;
         let state = match table.state() {
             generated::BrokerState::Serving => BrokerState::Serving,
             generated::BrokerState::Leaving => BrokerState::Leaving,
-            // Whatever a newer controller calls it: less than serving.
+            // Treat states from a newer controller as fenced.
             _ => BrokerState::Fenced,
         };
         Ok(Self { state, controller_epoch: table.controller_epoch(), version: table.version() })
@@ -154,10 +159,10 @@ impl HeartbeatAnswer {
 }
 
 impl Follow {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -178,10 +183,10 @@ impl Follow {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::FollowRequest<'_>>(Kind::Follow, false)?;
         no_payload(frame)?;
@@ -200,10 +205,10 @@ impl Follow {
 }
 
 impl FollowAnswer {
-    /// The answer's head, to be sent before `payload_bytes` bytes of batches.
+    /// Encodes the response head. The caller sends `payload_bytes` bytes of batches after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         payload_bytes: usize,
@@ -223,18 +228,18 @@ impl FollowAnswer {
         })
     }
 
-    /// Reads the answer; the batches are the frame's payload.
+    /// Decodes the response; the batches are the frame's payload.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::FollowAnswer<'_>>(Kind::Follow, true)?;
         if table.start() < 0 || table.end() < table.start() {
-            return Err(frame.wrong("versions that go back"));
+            return Err(frame.wrong("a negative or decreasing version range"));
         }
         let part = Part { first: table.first_batch(), of: table.batches() };
         if table.snapshot() && part.first >= part.of {
-            return Err(frame.wrong("a part that the snapshot does not have"));
+            return Err(frame.wrong("a batch index beyond the snapshot"));
         }
         let snapshot = table.snapshot().then_some(part);
         Ok(Self { start: table.start(), end: table.end(), snapshot })
@@ -242,10 +247,10 @@ impl FollowAnswer {
 }
 
 impl Decide {
-    /// The request's head, to be sent before the command's bytes.
+    /// Encodes the request head. The caller sends the command's bytes after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         payload_bytes: usize,
@@ -258,10 +263,10 @@ impl Decide {
         })
     }
 
-    /// Reads the request; the command's bytes are the frame's payload.
+    /// Decodes the request; the command's bytes are the frame's payload.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::DecideRequest<'_>>(Kind::Decide, false)?;
         Ok(Self { timeout_ms: table.timeout_ms() })
@@ -269,10 +274,10 @@ impl Decide {
 }
 
 impl DecideAnswer {
-    /// The answer's head, to be sent before the reply's bytes.
+    /// Encodes the response head. The caller sends the reply's bytes after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         payload_bytes: usize,
@@ -285,10 +290,10 @@ impl DecideAnswer {
         })
     }
 
-    /// Reads the answer; the reply's bytes are the frame's payload.
+    /// Decodes the response; the reply's bytes are the frame's payload.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::DecideAnswer<'_>>(Kind::Decide, true)?;
         Ok(Self { version: table.version() })

@@ -1,4 +1,5 @@
-//! Describe configs (kind 51) and alter configs (52), with Kafka's names, sources and operations.
+//! DescribeConfigs (kind 51) and AlterConfigs (52), using Kafka's config names, sources and
+//! operations.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -10,79 +11,79 @@ mod write;
 
 use write::{changes, described, query};
 
-/// What is configured.
+/// A resource that has configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// A topic, by name.
     Topic(&'a str),
-    /// A broker, by id as text; empty for the defaults of all.
+    /// A broker, by its id as a string; empty for the cluster-wide defaults.
     Broker(&'a str),
-    /// A type of resource that this release does not know, and its name.
+    /// An unsupported resource type, with its code and name.
     Unknown(u8, &'a str),
 }
 
-/// Whose configurations to describe.
+/// One resource to describe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Query<'a> {
     /// The resource.
     pub resource: Resource<'a>,
-    /// Which configurations; none for all of them.
+    /// The config names to describe; empty for all.
     pub keys: &'a [&'a str],
 }
 
-/// Configurations to describe.
+/// A DescribeConfigs request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescribeConfigs<'a> {
-    /// At most [`super::ENTRIES_MAX`].
+    /// The resources to describe; at most [`super::ENTRIES_MAX`].
     pub resources: &'a [Query<'a>],
 }
 
-/// One configuration.
+/// One config in a DescribeConfigs response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// Its name.
+    /// The config name.
     pub name: &'a str,
-    /// Its value; `None` if it has none or is a secret.
+    /// The value; `None` if it is null or sensitive.
     pub value: Option<&'a str>,
-    /// Where it comes from, in Kafka's numbers: 1 the topic, 2 the broker, 3 all brokers, 4 the
-    /// broker's file, 5 the default.
+    /// Kafka's config source: 1 topic, 2 dynamic broker, 3 dynamic cluster-wide default, 4 static
+    /// broker file, 5 default.
     pub source: u8,
-    /// Whether it can only be set before start.
+    /// Whether the config can only be set at startup.
     pub read_only: bool,
-    /// Whether it is a secret.
+    /// Whether the value is sensitive.
     pub sensitive: bool,
 }
 
-/// One resource's configurations.
+/// The configs of one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Described<'a> {
-    /// [`ErrorCode::None`] or why there are none.
+    /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
-    /// Why, for a human; may be empty.
+    /// The error message; may be empty.
     pub message: &'a str,
     /// The resource.
     pub resource: Resource<'a>,
-    /// Its configurations.
+    /// The resource's configs.
     pub entries: &'a [Entry<'a>],
 }
 
-/// What is configured, in the order of the request.
+/// A DescribeConfigs response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescribeAnswer<'a> {
-    /// One per resource asked for.
+    /// One entry per requested resource, in request order.
     pub resources: &'a [Described<'a>],
 }
 
-/// What to do with one configuration (KIP-339).
+/// An operation on one config (KIP-339).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// Give it this value.
+    /// Set the value.
     Set(&'a str),
-    /// Back to what it inherits.
+    /// Remove the override.
     Delete,
-    /// Add this to a list.
+    /// Append to a list value.
     Append(&'a str),
-    /// Take this out of a list.
+    /// Remove from a list value.
     Subtract(&'a str),
 }
 
@@ -91,20 +92,21 @@ pub enum Change<'a> {
 pub struct Changes<'a> {
     /// The resource.
     pub resource: Resource<'a>,
-    /// Names and what to do with them.
+    /// The config names and their operations.
     pub changes: &'a [(&'a str, Change<'a>)],
 }
 
-/// Changes to several resources. Answered by [`super::outcomes`], one per resource.
+/// An AlterConfigs request. The response is an [`outcomes`](super::outcomes) message with one
+/// outcome per resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AlterConfigs<'a> {
-    /// At most [`super::ENTRIES_MAX`].
+    /// The resources to change; at most [`super::ENTRIES_MAX`].
     pub resources: &'a [Changes<'a>],
-    /// Check only, change nothing.
+    /// Whether to validate the request without applying it.
     pub dry_run: bool,
 }
 
-/// A describe-configs request, read from its frame.
+/// A zero-copy view of a describe-configs request.
 #[derive(Debug, Clone, Copy)]
 pub struct DescribeConfigsView<'a> {
     table: generated::DescribeConfigsRequest<'a>,
@@ -116,19 +118,19 @@ pub struct QueryView<'a> {
     table: generated::ConfigResource<'a>,
 }
 
-/// A describe-configs answer, read from its frame.
+/// A zero-copy view of a describe-configs response.
 #[derive(Debug, Clone, Copy)]
 pub struct DescribeAnswerView<'a> {
     table: generated::DescribeConfigsAnswer<'a>,
 }
 
-/// One resource of a describe-configs answer.
+/// One resource of a describe-configs response.
 #[derive(Debug, Clone, Copy)]
 pub struct DescribedView<'a> {
     table: generated::ConfigsOf<'a>,
 }
 
-/// An alter-configs request, read from its frame.
+/// A zero-copy view of an alter-configs request.
 #[derive(Debug, Clone, Copy)]
 pub struct AlterConfigsView<'a> {
     table: generated::AlterConfigsRequest<'a>,
@@ -160,10 +162,10 @@ impl<'a> Resource<'a> {
 }
 
 impl DescribeConfigs<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -179,10 +181,10 @@ impl DescribeConfigs<'_> {
 }
 
 impl<'a> DescribeConfigsView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table =
             frame.table::<generated::DescribeConfigsRequest<'a>>(Kind::DescribeConfigs, false)?;
@@ -191,29 +193,29 @@ impl<'a> DescribeConfigsView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`DescribeConfigs::resources`].
+    /// Returns [`DescribeConfigs::resources`].
     pub fn resources(&self) -> impl ExactSizeIterator<Item = QueryView<'a>> + use<'a> {
         self.table.resources().unwrap_or_default().iter().map(|table| QueryView { table })
     }
 }
 
 impl<'a> QueryView<'a> {
-    /// See [`Query::resource`].
+    /// Returns [`ConfigQuery::resource`].
     pub fn resource(&self) -> Resource<'a> {
         Resource::of(self.table.type_(), self.table.name())
     }
 
-    /// See [`Query::keys`].
+    /// Returns [`ConfigQuery::keys`].
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &'a str> + use<'a> {
         self.table.keys().unwrap_or_default().iter()
     }
 }
 
 impl DescribeAnswer<'_> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -230,10 +232,10 @@ impl DescribeAnswer<'_> {
 }
 
 impl<'a> DescribeAnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table =
             frame.table::<generated::DescribeConfigsAnswer<'a>>(Kind::DescribeConfigs, true)?;
@@ -241,29 +243,29 @@ impl<'a> DescribeAnswerView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`DescribeAnswer::resources`].
+    /// Returns [`DescribeConfigsResponse::resources`].
     pub fn resources(&self) -> impl ExactSizeIterator<Item = DescribedView<'a>> + use<'a> {
         self.table.resources().unwrap_or_default().iter().map(|table| DescribedView { table })
     }
 }
 
 impl<'a> DescribedView<'a> {
-    /// See [`Described::error`].
+    /// Returns [`ResourceConfigs::error`].
     pub fn error(&self) -> ErrorCode {
         ErrorCode::new(self.table.error()).unwrap_or(ErrorCode::UnknownServerError)
     }
 
-    /// See [`Described::message`].
+    /// Returns [`ResourceConfigs::message`].
     pub fn message(&self) -> &'a str {
         self.table.message().unwrap_or_default()
     }
 
-    /// See [`Described::resource`].
+    /// Returns [`ResourceConfigs::resource`].
     pub fn resource(&self) -> Resource<'a> {
         Resource::of(self.table.type_(), self.table.name())
     }
 
-    /// See [`Described::entries`].
+    /// Returns [`ResourceConfigs::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry<'a>> + use<'a> {
         self.table.entries().unwrap_or_default().iter().map(|it| Entry {
             name: it.name().unwrap_or_default(),
@@ -276,10 +278,10 @@ impl<'a> DescribedView<'a> {
 }
 
 impl AlterConfigs<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -296,10 +298,10 @@ impl AlterConfigs<'_> {
 }
 
 impl<'a> AlterConfigsView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`], also for an operation that this release does not know.
+    /// Fails if the frame is not a valid message of this type or has an unknown operation.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::AlterConfigsRequest<'a>>(Kind::AlterConfigs, false)?;
         no_payload(frame)?;
@@ -313,27 +315,27 @@ impl<'a> AlterConfigsView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`AlterConfigs::resources`].
+    /// Returns [`AlterConfigs::resources`].
     pub fn resources(&self) -> impl ExactSizeIterator<Item = ChangesView<'a>> + use<'a> {
         self.table.resources().unwrap_or_default().iter().map(|table| ChangesView { table })
     }
 
-    /// See [`AlterConfigs::dry_run`].
+    /// Returns [`AlterConfigs::dry_run`].
     pub fn dry_run(&self) -> bool {
         self.table.dry_run()
     }
 }
 
 impl<'a> ChangesView<'a> {
-    /// See [`Changes::resource`].
+    /// Returns [`Changes::resource`].
     pub fn resource(&self) -> Resource<'a> {
         Resource::of(self.table.type_(), self.table.name())
     }
 
-    /// See [`Changes::changes`].
+    /// Returns [`Changes::changes`].
     pub fn changes(&self) -> impl ExactSizeIterator<Item = (&'a str, Change<'a>)> + use<'a> {
         self.table.changes().unwrap_or_default().iter().map(|it| {
-            let change = read_change(it).expect("reading the frame refused unknown operations");
+            let change = read_change(it).expect("decoding rejects unknown operations");
             (it.name().unwrap_or_default(), change)
         })
     }

@@ -1,4 +1,5 @@
-//! Writes the head of a frame, prefix and header; the payload follows from wherever it lies.
+//! Encodes a frame's head (prefix and header). The caller sends the payload separately, without
+//! copying.
 
 use std::fmt;
 
@@ -11,14 +12,14 @@ use super::frame::{
 
 pub(super) type Builder = FlatBufferBuilder<'static>;
 
-/// Encodes one frame after the other in memory that it keeps.
+/// Encodes frame heads, reusing its buffers.
 #[derive(Default)]
 pub struct Encoder {
     builder: Builder,
     head: Vec<u8>,
 }
 
-/// Which frame a head is for.
+/// The prefix fields of the frame being encoded.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Subject {
     pub(super) kind: Kind,
@@ -34,13 +35,13 @@ impl fmt::Debug for Encoder {
 }
 
 impl Encoder {
-    /// An encoder without memory yet.
+    /// Creates an encoder. Does not allocate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Builds a header and puts its prefix before it. The result is what to send before the
-    /// payload's bytes; it stays valid until the next frame is encoded.
+    /// Builds a header and prepends the prefix. The result must be sent before the payload and is
+    /// valid until the next frame is encoded.
     pub(super) fn head<T>(
         &mut self,
         subject: Subject,
@@ -73,7 +74,7 @@ impl Encoder {
         Ok(&self.head)
     }
 
-    /// A request's head.
+    /// Encodes the head of a request frame.
     pub(super) fn request<T>(
         &mut self,
         kind: Kind,
@@ -84,7 +85,7 @@ impl Encoder {
         self.head(Subject { kind, answer: false, correlation, payload_bytes }, build)
     }
 
-    /// An answer's head.
+    /// Encodes the head of a response frame.
     pub(super) fn answer<T>(
         &mut self,
         kind: Kind,

@@ -1,8 +1,8 @@
-//! Fetch (kind 33): read record batches from partitions.
+//! Fetch (kind 33): reads record batches from partitions.
 //!
-//! The answer's payload is each outcome's batches, in the order of the outcomes: whole batches as
-//! they lie in the log. The first may begin before the offset asked for, and is there even if it
-//! alone exceeds a limit, so that a reader always moves on.
+//! The response payload holds each outcome's batches in order, exactly as stored in the log. The
+//! first batch may start before the fetch offset, and is returned even if it exceeds a limit, so
+//! that a consumer always makes progress.
 
 use flatbuffers::Vector;
 
@@ -13,84 +13,84 @@ use super::parts::{check_index, check_payload, no_payload, partition, payload_by
 use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
 
-/// From where to read one partition.
+/// The fetch position of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
     /// The partition.
     pub partition: TopicPartition,
-    /// The leader epoch that the reader knows of; -1 for none (KIP-320).
+    /// The consumer's current leader epoch; -1 if unknown (KIP-320).
     pub leader_epoch: i32,
-    /// The first offset wanted.
+    /// The offset to fetch from.
     pub offset: i64,
-    /// How many bytes at most, the first batch excepted.
+    /// The size limit for this partition in bytes; the first batch may exceed it.
     pub bytes_max: u32,
 }
 
-/// What to read, and how long to wait for it.
+/// A native Fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
     /// How long to wait for `bytes_min`, in milliseconds.
     pub wait_ms_max: i32,
-    /// How many bytes are worth an answer.
+    /// The minimum number of bytes to accumulate before responding.
     pub bytes_min: u32,
-    /// How many bytes at most in all, the first batch excepted.
+    /// The total size limit in bytes; the first batch may exceed it.
     pub bytes_max: u32,
-    /// Whether to hold back what transactions have not committed.
+    /// Whether to use the `read_committed` isolation level.
     pub read_committed: bool,
-    /// Where the reader stands (KIP-392); may be empty.
+    /// The consumer's rack (KIP-392); may be empty.
     pub rack: &'a str,
     /// One per partition; at most [`super::ENTRIES_MAX`].
     pub entries: &'a [Entry],
 }
 
-/// What one partition had.
+/// The fetch result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     /// The entry's partition.
     pub partition: TopicPartition,
-    /// [`ErrorCode::None`] or why nothing was read.
+    /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
     /// The offset after the last record that every in-sync replica has; -1 if unknown.
     pub high_watermark: i64,
-    /// Every transaction before it has ended; -1 if unknown.
+    /// The last stable offset, below which no transaction is open; -1 if unknown.
     pub last_stable_offset: i64,
-    /// The partition's first offset; -1 if unknown.
+    /// The log start offset; -1 if unknown.
     pub log_start_offset: i64,
-    /// Who leads, if the reader asked with a wrong epoch or the wrong broker; else -1.
+    /// The current leader if the request had the wrong broker or epoch; otherwise -1.
     pub leader: i32,
-    /// That leader's epoch; else -1.
+    /// The current leader's epoch if `leader` is set; otherwise -1.
     pub leader_epoch: i32,
-    /// This partition's share of the payload.
+    /// The size of this partition's batches in the payload, in bytes.
     pub batch_bytes: u32,
 }
 
-/// A transaction whose records a `read_committed` reader must drop.
+/// An aborted transaction, whose records a `read_committed` consumer must drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Aborted {
-    /// The partition's place among the outcomes.
+    /// The partition's index in the outcomes.
     pub entry: u32,
-    /// Whose transaction it was.
+    /// The transaction's producer id.
     pub producer_id: i64,
-    /// Its first record's offset.
+    /// The offset of the transaction's first record.
     pub first_offset: i64,
 }
 
-/// What the partitions had.
+/// A native Fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer<'a> {
-    /// One per entry that has something to say, in the request's order.
+    /// One outcome per entry with something to report, in request order.
     pub outcomes: &'a [Outcome],
-    /// Sorted by entry, then by first offset.
+    /// The aborted transactions, sorted by entry and then by first offset.
     pub aborted: &'a [Aborted],
 }
 
-/// A fetch request, read from its frame.
+/// A zero-copy view of a fetch request.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestView<'a> {
     table: generated::FetchRequest<'a>,
 }
 
-/// A fetch answer, read from its frame.
+/// A zero-copy view of a fetch response.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerView<'a> {
     table: generated::FetchAnswer<'a>,
@@ -98,10 +98,10 @@ pub struct AnswerView<'a> {
 }
 
 impl Request<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -133,10 +133,10 @@ impl Request<'_> {
 }
 
 impl<'a> RequestView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::FetchRequest<'a>>(Kind::Fetch, false)?;
         no_payload(frame)?;
@@ -148,32 +148,32 @@ impl<'a> RequestView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Request::wait_ms_max`]; never negative.
+    /// Returns [`FetchRequest::wait_ms_max`], with negative values clamped to 0.
     pub fn wait_ms_max(&self) -> u32 {
         u32::try_from(self.table.wait_ms_max()).unwrap_or(0)
     }
 
-    /// See [`Request::bytes_min`].
+    /// Returns [`FetchRequest::bytes_min`].
     pub fn bytes_min(&self) -> u32 {
         self.table.bytes_min()
     }
 
-    /// See [`Request::bytes_max`].
+    /// Returns [`FetchRequest::bytes_max`].
     pub fn bytes_max(&self) -> u32 {
         self.table.bytes_max()
     }
 
-    /// See [`Request::read_committed`].
+    /// Returns [`FetchRequest::read_committed`].
     pub fn read_committed(&self) -> bool {
         self.table.read_committed()
     }
 
-    /// See [`Request::rack`].
+    /// Returns [`FetchRequest::rack`].
     pub fn rack(&self) -> &'a str {
         self.table.rack().unwrap_or_default()
     }
 
-    /// See [`Request::entries`].
+    /// Returns [`FetchRequest::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry> + use<'a> {
         self.table.entries().unwrap_or_default().iter().map(|it| Entry {
             partition: partition(it.topic(), it.partition()),
@@ -185,10 +185,10 @@ impl<'a> RequestView<'a> {
 }
 
 impl Answer<'_> {
-    /// The answer's head. Behind it go the outcomes' batches, in their order.
+    /// Encodes the response head. The caller sends the outcomes' batches after it, in order.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`] if head and batches exceed a frame.
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -225,10 +225,11 @@ impl Answer<'_> {
 }
 
 impl<'a> AnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`], also if the outcomes' shares do not add up to the payload.
+    /// Fails if the frame is not a valid message of this type, or the batch sizes do not add up to
+    /// the payload length.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::FetchAnswer<'a>>(Kind::Fetch, true)?;
         let view = Self { table, payload: frame.payload() };
@@ -239,7 +240,7 @@ impl<'a> AnswerView<'a> {
         Ok(view)
     }
 
-    /// The outcomes and their batches, unchecked.
+    /// Iterates over the outcomes and their batches, which are not yet validated.
     pub fn outcomes(&self) -> impl ExactSizeIterator<Item = (Outcome, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
         self.raw_outcomes().iter().map(move |it| {
@@ -257,7 +258,7 @@ impl<'a> AnswerView<'a> {
         })
     }
 
-    /// See [`Answer::aborted`].
+    /// Returns [`FetchResponse::aborted`].
     pub fn aborted(&self) -> impl ExactSizeIterator<Item = Aborted> + use<'a> {
         self.table.aborted().unwrap_or_default().iter().map(|it| Aborted {
             entry: it.entry(),

@@ -1,16 +1,16 @@
-//! One native frame: a fixed prefix, a verified header, a payload that nobody parses here.
+//! A native frame: a fixed-size prefix, a verified header and an opaque payload.
 //!
 //! ```text
 //!  at bytes prefix, little-endian
 //!   0     4 frame length: prefix, header and payload
 //!   4     2 kind
-//!   6     2 flags: bit 0, this is an answer
-//!   8     8 correlation id: an answer repeats its request's
+//!   6     2 flags: bit 0 marks a response
+//!   8     8 correlation id: a response repeats its request's
 //!  16     4 header length, a multiple of 8
 //!  20     4 CRC-32C of the 20 bytes before it and of the header
 //!  24       header (FlatBuffers), then payload
 //! ```
-//! The checksum guards what steers us; the payload's batches carry checksums of their own.
+//! The checksum covers only prefix and header; batches in the payload have their own checksums.
 
 use std::mem::offset_of;
 
@@ -22,30 +22,31 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::crc::{crc32c, crc32c_append};
 use crate::error_code::ErrorCode;
 
-/// Bytes of a frame before its header.
+/// The size of the frame prefix, in bytes.
 pub const PREFIX_BYTES: usize = 24;
-/// The largest frame there is.
+/// The maximum frame size, in bytes.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The largest header: no more than a quarter of a frame.
+/// The maximum header size in bytes: a quarter of the maximum frame.
 pub const HEADER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// What is left for the payload beside the largest header.
+/// The payload size in bytes that always fits, even with the largest header.
 pub const PAYLOAD_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES_MAX - PREFIX_BYTES;
-/// How many tables one header may have.
+/// The maximum number of FlatBuffers tables in a header.
 pub const TABLES_MAX: usize = 4_096;
-/// How deep tables may be nested.
+/// The maximum nesting depth of FlatBuffers tables.
 pub const DEPTH_MAX: usize = 16;
-/// How many entries a list of partitions, batches or topics may have in a request.
+/// The maximum length of a list of partitions, batches or topics in a request.
 pub const ENTRIES_MAX: usize = 4_096;
 
 const HEADER_ALIGNMENT: usize = 8;
 const FLAG_ANSWER: u16 = 1;
-/// How much larger than the frame a header may seem when shared parts are counted each time.
+/// Limits a header's apparent size, which counts shared data once per reference, to this multiple
+/// of the frame size.
 const APPARENT_SIZE_FACTOR: usize = 4;
 
 const _: () = assert!(PREFIX_BYTES.is_multiple_of(HEADER_ALIGNMENT));
 const _: () = assert!(HEADER_BYTES_MAX.is_multiple_of(HEADER_ALIGNMENT));
 
-/// The prefix as it lies in memory.
+/// The frame prefix in wire layout.
 #[derive(Debug, Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct Prefix {
@@ -66,7 +67,7 @@ const _: () = assert!(offset_of!(Prefix, header_bytes) == 16);
 const _: () = assert!(CRC_AT == 20);
 
 impl Prefix {
-    /// What the checksum of this prefix and `header` must be.
+    /// Computes the checksum of this prefix and `header`.
     pub(super) fn checksum(&self, header: &[u8]) -> u32 {
         crc32c_append(crc32c(&self.as_bytes()[..CRC_AT]), header)
     }
@@ -74,12 +75,11 @@ impl Prefix {
 
 macro_rules! kinds {
     ($($number:literal $name:ident: $about:literal;)*) => {
-        /// What a frame is about. A request and its answer have the same kind.
+        /// The message type of a frame. A request and its response have the same kind.
         ///
-        /// Numbers 64 to 95 are kept for replication (replica fetch, epoch ends, in-sync-set
-        /// changes), 96 to 127 for the coordinators (broker registration and heartbeat, metadata
-        /// snapshots and deltas), 128 to 159 for their Raft, 160 to 191 for groups and
-        /// transactions.
+        /// Numbers 64 to 95 are reserved for replication (replica fetch, epoch end offsets, ISR
+        /// changes), 96 to 127 for the controller (broker registration and heartbeats, metadata
+        /// snapshots and deltas), 128 to 159 for Raft, and 160 to 191 for groups and transactions.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
         pub enum Kind {
@@ -90,10 +90,10 @@ macro_rules! kinds {
         }
 
         impl Kind {
-            /// Every kind that this release speaks.
+            /// All kinds that this release supports.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// The kind of this number; `None` if this release has none.
+            /// Returns the kind with this number, or `None` if it is not supported.
             pub const fn new(number: u16) -> Option<Self> {
                 match number {
                     $($number => Some(Self::$name),)*
@@ -105,72 +105,72 @@ macro_rules! kinds {
 }
 
 kinds! {
-    0 Error: "Only as an answer, to any kind: the whole request failed.";
-    1 Hello: "The first frame of a connection, both ways.";
-    16 Metadata: "The cluster, its brokers, and topics by name, by id or all of them.";
-    32 Produce: "Record batches to append; the payload holds them.";
-    33 Fetch: "Record batches to read; the answer's payload holds them.";
-    34 ListOffsets: "Offsets by timestamp, first and last.";
-    35 InitProducer: "An id and epoch for an idempotent or transactional producer.";
-    36 DeleteRecords: "Raise the start of partitions.";
-    48 CreateTopics: "New topics.";
-    49 DeleteTopics: "Remove topics.";
-    50 CreatePartitions: "More partitions for topics.";
-    51 DescribeConfigs: "What is configured, and where it comes from.";
-    52 AlterConfigs: "Change single configurations.";
-    64 ReplicaFetch: "A follower says where it stands and copies what it lacks; the answer's payload holds it.";
-    97 Heartbeat: "A broker tells the controller that it lives.";
-    98 Follow: "Metadata from a version on, for brokers; the answer's payload holds it.";
-    99 Decide: "A wanted for the controller; the payloads are the command and the reply.";
-    128 Raft: "One message of the consensus between coordinators; never answered.";
-    129 SnapshotPiece: "A piece of a coordinator's snapshot; the answer's payload holds it.";
-    130 Greet: "Coordinators say who they are.";
-    131 Quorum: "The members of the quorum, for who asks and who changes them.";
-    160 KafkaCall: "What one broker asks another in Kafka's own words; the payloads are the bodies.";
+    0 Error: "The response to a request of any kind that failed as a whole.";
+    1 Hello: "The handshake: the first frame in each direction.";
+    16 Metadata: "Describes the cluster, its brokers and topics.";
+    32 Produce: "Appends the record batches in the payload.";
+    33 Fetch: "Reads record batches, returned in the response payload.";
+    34 ListOffsets: "Looks up the earliest offset, the latest offset, or the offset for a timestamp.";
+    35 InitProducer: "Assigns an id and epoch to an idempotent or transactional producer.";
+    36 DeleteRecords: "Advances the log start offset of partitions.";
+    48 CreateTopics: "Creates topics.";
+    49 DeleteTopics: "Deletes topics.";
+    50 CreatePartitions: "Adds partitions to topics.";
+    51 DescribeConfigs: "Describes configs and their sources.";
+    52 AlterConfigs: "Changes individual configs.";
+    64 ReplicaFetch: "Reports a follower's progress and fetches new batches, returned in the response payload.";
+    97 Heartbeat: "A broker's heartbeat to the controller.";
+    98 Follow: "Fetches metadata records for a broker, returned in the response payload.";
+    99 Decide: "A command for the controller; the payloads are the command and the reply.";
+    128 Raft: "One Raft message between coordinators; has no response.";
+    129 SnapshotPiece: "Fetches a piece of a coordinator's snapshot, returned in the response payload.";
+    130 Greet: "Exchanges identities between coordinators.";
+    131 Quorum: "Describes or changes the members of the quorum.";
+    160 KafkaCall: "An inter-broker Kafka request; the payloads are the request and response bodies.";
 }
 
 impl Kind {
-    /// The number in a frame's prefix.
+    /// Returns the kind's number in the frame prefix.
     pub const fn number(self) -> u16 {
         self as u16
     }
 }
 
-/// Why bytes are not a frame, or a frame not the message it should be.
+/// Why a native frame or message could not be decoded or encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// The lengths in the prefix contradict each other or a limit.
+    /// The lengths in the prefix are inconsistent or exceed a limit.
     #[error("a frame of {frame_bytes} bytes with a header of {header_bytes} is not possible")]
     Size { frame_bytes: u32, header_bytes: u32 },
-    /// Fewer bytes than the frame declares.
-    #[error("{actual_bytes} bytes are not the frame's {frame_bytes}")]
+    /// The input length differs from the declared frame length.
+    #[error("got {actual_bytes} bytes for a frame of {frame_bytes} bytes")]
     Incomplete { frame_bytes: usize, actual_bytes: usize },
-    /// The bytes changed on their way, or they are another protocol's.
-    #[error("the frame's CRC-32C is {computed:#010x}, its prefix says {declared:#010x}")]
+    /// The checksum does not match: the frame is corrupt or belongs to another protocol.
+    #[error("the frame's CRC-32C is {computed:#010x}, but its prefix declares {declared:#010x}")]
     Checksum { declared: u32, computed: u32 },
-    /// Flags without a meaning.
+    /// An unknown flag is set.
     #[error("flags {flags:#06x} are unknown")]
     Flags { flags: u16 },
-    /// A kind that this release does not have. Answer it and go on.
+    /// The kind is not supported. The receiver sends an error response and continues.
     #[error("kind {number} is unknown")]
     UnknownKind { number: u16, correlation: u64 },
-    /// Another kind, or direction, than the caller asked for.
-    #[error("a frame of kind {actual:?} where {expected:?} was due")]
+    /// The frame's kind or direction is not the expected one.
+    #[error("a frame of kind {actual:?} where {expected:?} was expected")]
     WrongKind { expected: Kind, actual: Kind },
     /// The header is not a valid FlatBuffer of its kind.
     #[error("the header of a {kind:?} frame is malformed")]
     Header { kind: Kind },
-    /// A field of the header has a value that cannot be.
-    #[error("the header of a {kind:?} frame is wrong: {what}")]
+    /// A header field has an invalid value.
+    #[error("the header of a {kind:?} frame is invalid: {what}")]
     Field { kind: Kind, what: &'static str },
-    /// What should be sent is too large for a frame.
+    /// The message is too large to encode in a frame.
     #[error("{bytes} bytes are too many for a frame")]
     TooLarge { bytes: usize },
 }
 
 impl FrameError {
-    /// Whether the stream has lost its step: nothing after this frame can be trusted, so the
-    /// connection ends. Otherwise the peer gets [`Self::code`] and the connection goes on.
+    /// Whether the connection must be closed because later frames cannot be trusted. Otherwise the
+    /// peer gets [`Self::code`] and the connection stays open.
     pub const fn is_fatal(self) -> bool {
         match self {
             Self::Size { .. }
@@ -185,7 +185,7 @@ impl FrameError {
         }
     }
 
-    /// The error to answer with.
+    /// Returns the error code to send to the peer.
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::UnknownKind { .. } => ErrorCode::UnsupportedVersion,
@@ -201,7 +201,8 @@ impl FrameError {
     }
 }
 
-/// A whole frame whose prefix is true. Its header is verified when it is read as a message.
+/// A complete frame with a validated prefix. The header is verified when it is decoded as a
+/// message.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
     kind: Kind,
@@ -211,12 +212,12 @@ pub struct Frame<'a> {
     payload: &'a [u8],
 }
 
-/// How long the frame at the front of `bytes` is, once enough bytes are there to say.
+/// Returns the size of the frame at the start of `bytes`, or `None` if the prefix is incomplete.
 ///
-/// Ask before reading on, so that no more is buffered than `frame_bytes_max` allows.
+/// Call this before reading further, so that no more than `frame_bytes_max` is buffered.
 ///
 /// # Errors
-/// [`FrameError::Size`] if its prefix contradicts itself or the limit.
+/// [`FrameError::Size`] if the lengths are inconsistent or exceed the limit.
 pub fn frame_size(bytes: &[u8], frame_bytes_max: usize) -> Result<Option<usize>, FrameError> {
     let Ok((prefix, _)) = Prefix::ref_from_prefix(bytes) else { return Ok(None) };
     let size = FrameError::Size {
@@ -233,17 +234,19 @@ pub fn frame_size(bytes: &[u8], frame_bytes_max: usize) -> Result<Option<usize>,
     if possible { Ok(Some(frame_bytes)) } else { Err(size) }
 }
 
-/// Where the payload of the frame at the front of `bytes` begins, once enough bytes are there to say.
+/// Returns the payload offset of the frame at the start of `bytes`, or `None` if the prefix is
+/// incomplete.
 pub fn payload_at(bytes: &[u8]) -> Option<usize> {
     let (prefix, _) = Prefix::ref_from_prefix(bytes).ok()?;
     PREFIX_BYTES.checked_add(usize::try_from(prefix.header_bytes.get()).ok()?)
 }
 
 impl<'a> Frame<'a> {
-    /// Takes `bytes` as one frame.
+    /// Parses `bytes` as exactly one frame.
     ///
     /// # Errors
-    /// [`FrameError`]; see [`FrameError::is_fatal`] for what to do then.
+    /// Fails if the lengths, checksum, flags or kind are invalid. See [`FrameError::is_fatal`] for
+    /// how to proceed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, FrameError> {
         let incomplete =
             |frame_bytes| FrameError::Incomplete { frame_bytes, actual_bytes: bytes.len() };
@@ -254,7 +257,7 @@ impl<'a> Frame<'a> {
         }
         let (prefix, rest) =
             Prefix::ref_from_prefix(bytes).map_err(|_short| incomplete(PREFIX_BYTES))?;
-        // `frame_size` proved that the header lies inside the frame.
+        // `frame_size` has checked that the header fits in the frame.
         let (header, payload) = rest.split_at(prefix.header_bytes.get() as usize);
         let (declared, computed) = (prefix.crc.get(), prefix.checksum(header));
         if declared != computed {
@@ -269,22 +272,22 @@ impl<'a> Frame<'a> {
         Ok(Self { kind, answer: flags & FLAG_ANSWER != 0, correlation, header, payload })
     }
 
-    /// What the frame is about.
+    /// Returns the frame's message type.
     pub const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Whether it answers a request.
+    /// Whether the frame is a response.
     pub const fn is_answer(&self) -> bool {
         self.answer
     }
 
-    /// Which request it is or answers.
+    /// Returns the correlation id.
     pub const fn correlation(&self) -> u64 {
         self.correlation
     }
 
-    /// The bulk bytes behind the header.
+    /// Returns the payload that follows the header.
     pub const fn payload(&self) -> &'a [u8] {
         self.payload
     }
@@ -308,23 +311,23 @@ impl<'a> Frame<'a> {
             .map_err(|_trace| FrameError::Header { kind: self.kind })
     }
 
-    /// The error that a field's value is wrong.
+    /// Returns the error for an invalid header field.
     pub(super) const fn wrong(&self, what: &'static str) -> FrameError {
         FrameError::Field { kind: self.kind, what }
     }
 
-    /// Refuses a list that is longer than any request needs.
+    /// Rejects a list with more than `ENTRIES_MAX` entries.
     pub(super) fn bounded(&self, entries: usize) -> Result<(), FrameError> {
         if entries <= ENTRIES_MAX { Ok(()) } else { Err(self.wrong("too many entries")) }
     }
 }
 
-/// The flags of a request or an answer.
+/// Returns the prefix flags for a request or a response.
 pub(super) const fn flags(answer: bool) -> u16 {
     if answer { FLAG_ANSWER } else { 0 }
 }
 
-/// The padding that brings a header to its alignment.
+/// Returns the padding needed to align a header.
 pub(super) const fn padding(header_bytes: usize) -> usize {
     header_bytes.next_multiple_of(HEADER_ALIGNMENT) - header_bytes
 }

@@ -1,16 +1,16 @@
-//! Hello (kind 1): the first frame of a connection, both ways.
+//! The handshake (kind 1, `Hello`): the first frame of a connection in each direction.
 
 use super::encoder::Encoder;
 use super::frame::{FRAME_BYTES_MAX, Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::no_payload;
 
-/// Who calls, and which versions of the protocol it speaks.
+/// The handshake request: the client's identity and supported protocol versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Request<'a> {
-    /// The oldest version.
+    /// The lowest supported protocol version.
     pub version_min: u16,
-    /// The newest version.
+    /// The highest supported protocol version.
     pub version_max: u16,
     /// A name for logs, metrics and quotas; may be empty.
     pub client_id: &'a str,
@@ -18,42 +18,43 @@ pub struct Request<'a> {
     pub software_name: &'a str,
     /// The library's version.
     pub software_version: &'a str,
-    /// The cluster it believes to talk to, if it has been told.
+    /// The cluster id that the client expects, if known.
     pub cluster_id: Option<&'a str>,
-    /// The newest level of formats that it knows, if it is a member of a cluster: see [`crate::formats`].
+    /// The highest format level that the sending node supports; 0 from clients. See
+    /// [`crate::formats`].
     pub formats_known: u16,
 }
 
-/// Who answers.
+/// The handshake response: the server's identity and limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Answer<'a> {
-    /// The version that both speak from here on.
+    /// The negotiated protocol version.
     pub version: u16,
     /// The cluster's id.
     pub cluster_id: &'a str,
     /// The broker's id.
     pub broker_id: i32,
-    /// Which of the broker's cores serves this connection.
+    /// The shard that serves this connection.
     pub lane: u16,
-    /// How many cores serve.
+    /// The broker's shard count.
     pub lanes: u16,
-    /// The largest frame that the broker takes, in bytes.
+    /// The maximum frame size that the broker accepts, in bytes.
     pub frame_bytes_max: u32,
-    /// The broker's name for itself.
+    /// The server software's name.
     pub software_name: &'a str,
-    /// Its version.
+    /// The server software's version.
     pub software_version: &'a str,
-    /// The newest level of formats that it knows; 0 if it does not say.
+    /// The highest format level that the server supports; 0 if not reported.
     pub formats_known: u16,
-    /// The level that its cluster's formats are at; 0 if it does not say.
+    /// The cluster's current format level; 0 if not reported.
     pub formats: u16,
 }
 
 impl<'a> Request<'a> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -73,15 +74,15 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::HelloRequest<'a>>(Kind::Hello, false)?;
         no_payload(frame)?;
         if table.version_min() > table.version_max() {
-            return Err(frame.wrong("a smallest version above the largest"));
+            return Err(frame.wrong("a minimum version above the maximum"));
         }
         Ok(Self {
             version_min: table.version_min(),
@@ -94,7 +95,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The largest version that this peer and one that speaks `min..=max` have in common.
+    /// Returns the highest version supported by both this request and the range `min..=max`.
     pub fn common_version(&self, min: u16, max: u16) -> Option<u16> {
         let common = self.version_max.min(max);
         (common >= self.version_min && common >= min).then_some(common)
@@ -102,10 +103,10 @@ impl<'a> Request<'a> {
 }
 
 impl<'a> Answer<'a> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -128,10 +129,10 @@ impl<'a> Answer<'a> {
         })
     }
 
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::HelloAnswer<'a>>(Kind::Hello, true)?;
         no_payload(frame)?;
@@ -142,7 +143,7 @@ impl<'a> Answer<'a> {
             broker_id: table.broker_id(),
             lane: table.lane(),
             lanes: table.lanes(),
-            // Absent: what every peer takes.
+            // If the field is absent, use the protocol's maximum.
             frame_bytes_max: if limit == 0 { FRAME_BYTES_MAX as u32 } else { limit },
             software_name: table.software_name().unwrap_or_default(),
             software_version: table.software_version().unwrap_or_default(),

@@ -1,10 +1,11 @@
-//! A Kafka request that one broker has for another (kind 160): what belongs to a transaction. The bodies travel as payloads.
+//! Inter-broker Kafka requests (kind 160), used for transactions. The Kafka message bodies are the
+//! payloads.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 
-/// Which request the payload is the body of.
+/// The header of a tunneled Kafka request; the payload is the request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
     /// The API's key.
@@ -14,10 +15,10 @@ pub struct Call {
 }
 
 impl Call {
-    /// The request's head, to be sent before the body.
+    /// Encodes the request head. The caller sends the body after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         payload_bytes: usize,
@@ -30,17 +31,17 @@ impl Call {
         })
     }
 
-    /// Reads the request; the body is the frame's payload.
+    /// Decodes the request; the body is the frame's payload.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::KafkaRequest<'_>>(Kind::KafkaCall, false)?;
         Ok(Self { api: table.api(), version: table.version() })
     }
 }
 
-/// The answer; the payload is the response's body.
+/// The header of a tunneled Kafka response; the payload is the response body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer {
     /// The version that the response is written in.
@@ -48,10 +49,10 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The answer's head, to be sent before the body.
+    /// Encodes the response head. The caller sends the body after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         payload_bytes: usize,
@@ -64,10 +65,10 @@ impl Answer {
         })
     }
 
-    /// Reads the answer; the body is the frame's payload.
+    /// Decodes the response; the body is the frame's payload.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::KafkaAnswer<'_>>(Kind::KafkaCall, true)?;
         Ok(Self { version: table.version() })

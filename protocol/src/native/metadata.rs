@@ -1,7 +1,7 @@
-//! Metadata (kind 16): the cluster, its brokers, and topics.
+//! Metadata (kind 16): describes the cluster, its brokers and topics.
 //!
-//! Listing topics, describing some and describing the cluster are one request:
-//! [`Request::list`], [`Request::describe`] and [`Request::cluster`].
+//! One request type covers listing topics, describing topics and describing the cluster: see
+//! [`MetadataRequest::list`], [`MetadataRequest::describe`] and [`MetadataRequest::cluster`].
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -13,73 +13,73 @@ use crate::ids::TopicId;
 
 mod write;
 
-/// What a peer wants to know.
+/// A native Metadata request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// Which topics; at most [`super::ENTRIES_MAX`]. Not read if `all` is set.
+    /// The topics to describe; at most [`super::ENTRIES_MAX`]. Ignored if `all` is set.
     pub topics: &'a [TopicRef<'a>],
-    /// All topics, in the order of their names.
+    /// Whether to return all topics, in name order.
     pub all: bool,
-    /// With `all`: only names after this one, for the next page of a long list.
+    /// Pagination cursor for `all`: return only names that sort after this one.
     pub after: &'a str,
-    /// Whether topics list their partitions.
+    /// Whether to include each topic's partitions.
     pub partitions: bool,
     /// Whether to create named topics that do not exist, if the broker allows it.
     pub create: bool,
 }
 
-/// A broker and where it listens for this protocol.
+/// A broker and its native protocol endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Broker<'a> {
-    /// Its id.
+    /// The broker id.
     pub id: i32,
-    /// Its host name or address.
+    /// The broker's host name or address.
     pub host: &'a str,
-    /// Its port.
+    /// The broker's port.
     pub port: u16,
-    /// Where it stands; may be empty.
+    /// The broker's rack; may be empty.
     pub rack: &'a str,
-    /// How many cores serve.
+    /// The broker's shard count.
     pub lanes: u16,
-    /// The port of each core, if they have their own; else empty.
+    /// The port of each shard; empty if shards have no separate ports.
     pub lane_ports: &'a [u16],
 }
 
 /// One partition of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Partition<'a> {
-    /// Its index.
+    /// The partition index.
     pub index: i32,
     /// The leader's broker id; -1 if there is none.
     pub leader: i32,
     /// The leader's epoch.
     pub leader_epoch: i32,
-    /// The core of the leader that owns the partition.
+    /// The shard that owns the partition on the leader.
     pub lane: u16,
-    /// The brokers that hold it, the preferred leader first; at most 255.
+    /// The replicas' broker ids, preferred leader first; at most 255.
     pub replicas: &'a [i32],
-    /// Those of them that are in sync.
+    /// The in-sync replicas.
     pub in_sync: &'a [i32],
 }
 
 /// One topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Topic<'a> {
-    /// [`ErrorCode::None`], or why nothing more is known.
+    /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
-    /// Its name; empty if it was asked for by an unknown id.
+    /// The topic name; empty if the request had an unknown id.
     pub name: &'a str,
-    /// Its id; [`TopicId::ZERO`] if it was asked for by an unknown name.
+    /// The topic id; [`TopicId::ZERO`] if the request had an unknown name.
     pub id: TopicId,
-    /// Whether it is one of the broker's own.
+    /// Whether the topic is internal.
     pub internal: bool,
-    /// How many partitions it has.
+    /// The partition count.
     pub partition_count: i32,
-    /// The partitions, if the request wants them.
+    /// The partitions, if requested.
     pub partitions: &'a [Partition<'a>],
 }
 
-/// What the broker knows.
+/// A native Metadata response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer<'a> {
     /// The cluster's id.
@@ -88,37 +88,37 @@ pub struct Answer<'a> {
     pub controller: i32,
     /// All brokers.
     pub brokers: &'a [Broker<'a>],
-    /// The topics: those asked for, in that order, or all by name.
+    /// The requested topics in request order, or all topics in name order.
     pub topics: &'a [Topic<'a>],
-    /// Set if there are more: ask again with this as `after`.
+    /// Set if more topics remain: pass it as `after` in the next request.
     pub next_after: Option<&'a str>,
 }
 
-/// A metadata request, read from its frame.
+/// A zero-copy view of a metadata request.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestView<'a> {
     table: generated::MetadataRequest<'a>,
 }
 
-/// A metadata answer, read from its frame.
+/// A zero-copy view of a metadata response.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerView<'a> {
     table: generated::MetadataAnswer<'a>,
 }
 
-/// A broker of a metadata answer.
+/// A broker of a metadata response.
 #[derive(Debug, Clone, Copy)]
 pub struct BrokerView<'a> {
     table: generated::Broker<'a>,
 }
 
-/// A topic of a metadata answer.
+/// A topic of a metadata response.
 #[derive(Debug, Clone, Copy)]
 pub struct TopicView<'a> {
     table: generated::Topic<'a>,
 }
 
-/// A partition of a topic of a metadata answer.
+/// A partition of a topic of a metadata response.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionView<'a> {
     fixed: &'a generated::Partition,
@@ -126,7 +126,7 @@ pub struct PartitionView<'a> {
     in_sync: Ids<'a>,
 }
 
-/// A run of broker ids.
+/// A range within a vector of broker ids.
 #[derive(Debug, Clone, Copy)]
 struct Ids<'a> {
     all: flatbuffers::Vector<'a, i32>,
@@ -135,25 +135,26 @@ struct Ids<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// The cluster and its brokers, no topics.
+    /// Creates a request for the cluster and its brokers, without topics.
     pub const fn cluster() -> Self {
         Self { topics: &[], all: false, after: "", partitions: false, create: false }
     }
 
-    /// The names and sizes of all topics after `after`, by name.
+    /// Creates a request for the names and partition counts of all topics after `after`, in name
+    /// order.
     pub const fn list(after: &'a str) -> Self {
         Self { topics: &[], all: true, after, partitions: false, create: false }
     }
 
-    /// These topics with their partitions.
+    /// Creates a request for `topics` and their partitions.
     pub const fn describe(topics: &'a [TopicRef<'a>]) -> Self {
         Self { topics, all: false, after: "", partitions: true, create: false }
     }
 
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -174,10 +175,10 @@ impl<'a> Request<'a> {
 }
 
 impl<'a> RequestView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::MetadataRequest<'a>>(Kind::Metadata, false)?;
         no_payload(frame)?;
@@ -185,37 +186,38 @@ impl<'a> RequestView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Request::topics`].
+    /// Returns [`MetadataRequest::topics`].
     pub fn topics(&self) -> impl ExactSizeIterator<Item = TopicRef<'a>> + use<'a> {
         self.table.topics().unwrap_or_default().iter().map(read_topic_ref)
     }
 
-    /// See [`Request::all`].
+    /// Returns [`MetadataRequest::all`].
     pub fn all(&self) -> bool {
         self.table.all()
     }
 
-    /// See [`Request::after`].
+    /// Returns [`MetadataRequest::after`].
     pub fn after(&self) -> &'a str {
         self.table.after().unwrap_or_default()
     }
 
-    /// See [`Request::partitions`].
+    /// Returns [`MetadataRequest::partitions`].
     pub fn partitions(&self) -> bool {
         self.table.partitions()
     }
 
-    /// See [`Request::create`].
+    /// Returns [`MetadataRequest::create`].
     pub fn create(&self) -> bool {
         self.table.create_missing()
     }
 }
 
 impl<'a> AnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`], also if partitions and their replicas do not add up.
+    /// Fails if the frame is not a valid message of this type, or the partitions' replica counts do
+    /// not match the replica lists.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::MetadataAnswer<'a>>(Kind::Metadata, true)?;
         no_payload(frame)?;
@@ -235,91 +237,91 @@ impl<'a> AnswerView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Answer::cluster_id`].
+    /// Returns [`MetadataResponse::cluster_id`].
     pub fn cluster_id(&self) -> &'a str {
         self.table.cluster_id().unwrap_or_default()
     }
 
-    /// See [`Answer::controller`].
+    /// Returns [`MetadataResponse::controller`].
     pub fn controller(&self) -> i32 {
         self.table.controller()
     }
 
-    /// See [`Answer::brokers`].
+    /// Returns [`MetadataResponse::brokers`].
     pub fn brokers(&self) -> impl ExactSizeIterator<Item = BrokerView<'a>> + use<'a> {
         self.table.brokers().unwrap_or_default().iter().map(|table| BrokerView { table })
     }
 
-    /// See [`Answer::topics`].
+    /// Returns [`MetadataResponse::topics`].
     pub fn topics(&self) -> impl ExactSizeIterator<Item = TopicView<'a>> + use<'a> {
         self.table.topics().unwrap_or_default().iter().map(|table| TopicView { table })
     }
 
-    /// See [`Answer::next_after`].
+    /// Returns [`MetadataResponse::next_after`].
     pub fn next_after(&self) -> Option<&'a str> {
         self.table.next_after()
     }
 }
 
 impl<'a> BrokerView<'a> {
-    /// See [`Broker::id`].
+    /// Returns [`Broker::id`].
     pub fn id(&self) -> i32 {
         self.table.id()
     }
 
-    /// See [`Broker::host`].
+    /// Returns [`Broker::host`].
     pub fn host(&self) -> &'a str {
         self.table.host().unwrap_or_default()
     }
 
-    /// See [`Broker::port`].
+    /// Returns [`Broker::port`].
     pub fn port(&self) -> u16 {
         self.table.port()
     }
 
-    /// See [`Broker::rack`].
+    /// Returns [`Broker::rack`].
     pub fn rack(&self) -> &'a str {
         self.table.rack().unwrap_or_default()
     }
 
-    /// See [`Broker::lanes`].
+    /// Returns [`Broker::lanes`].
     pub fn lanes(&self) -> u16 {
         self.table.lanes()
     }
 
-    /// See [`Broker::lane_ports`].
+    /// Returns [`Broker::lane_ports`].
     pub fn lane_ports(&self) -> impl ExactSizeIterator<Item = u16> + use<'a> {
         self.table.lane_ports().unwrap_or_default().iter()
     }
 }
 
 impl<'a> TopicView<'a> {
-    /// See [`Topic::error`].
+    /// Returns [`Topic::error`].
     pub fn error(&self) -> ErrorCode {
         ErrorCode::new(self.table.error()).unwrap_or(ErrorCode::UnknownServerError)
     }
 
-    /// See [`Topic::name`].
+    /// Returns [`Topic::name`].
     pub fn name(&self) -> &'a str {
         self.table.name().unwrap_or_default()
     }
 
-    /// See [`Topic::id`].
+    /// Returns [`Topic::id`].
     pub fn id(&self) -> TopicId {
         self.table.id().map_or(TopicId::ZERO, topic_id)
     }
 
-    /// See [`Topic::internal`].
+    /// Returns [`Topic::internal`].
     pub fn internal(&self) -> bool {
         self.table.internal()
     }
 
-    /// See [`Topic::partition_count`].
+    /// Returns [`Topic::partition_count`].
     pub fn partition_count(&self) -> i32 {
         self.table.partition_count()
     }
 
-    /// See [`Topic::partitions`].
+    /// Returns [`Topic::partitions`].
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = PartitionView<'a>> + use<'a> {
         let replicas = self.table.replicas().unwrap_or_default();
         let in_sync = self.table.in_sync().unwrap_or_default();
@@ -333,32 +335,32 @@ impl<'a> TopicView<'a> {
 }
 
 impl<'a> PartitionView<'a> {
-    /// See [`Partition::index`].
+    /// Returns [`Partition::index`].
     pub fn index(&self) -> i32 {
         self.fixed.index()
     }
 
-    /// See [`Partition::leader`].
+    /// Returns [`Partition::leader`].
     pub fn leader(&self) -> i32 {
         self.fixed.leader()
     }
 
-    /// See [`Partition::leader_epoch`].
+    /// Returns [`Partition::leader_epoch`].
     pub fn leader_epoch(&self) -> i32 {
         self.fixed.leader_epoch()
     }
 
-    /// See [`Partition::lane`].
+    /// Returns [`Partition::lane`].
     pub fn lane(&self) -> u16 {
         self.fixed.lane()
     }
 
-    /// See [`Partition::replicas`].
+    /// Returns [`Partition::replicas`].
     pub fn replicas(&self) -> impl ExactSizeIterator<Item = i32> + use<'a> {
         self.replicas.iter()
     }
 
-    /// See [`Partition::in_sync`].
+    /// Returns [`Partition::in_sync`].
     pub fn in_sync(&self) -> impl ExactSizeIterator<Item = i32> + use<'a> {
         self.in_sync.iter()
     }

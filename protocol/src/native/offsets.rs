@@ -1,4 +1,4 @@
-//! List offsets (kind 34) and delete records (kind 36): where partitions begin, end, and stood.
+//! ListOffsets (kind 34) and DeleteRecords (kind 36).
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -7,72 +7,72 @@ use super::parts::{check_index, no_payload, partition, uuid};
 use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
 
-/// Instead of a timestamp: the offset after the last record.
+/// The special timestamp that selects the offset after the last record.
 pub const LATEST: i64 = -1;
-/// Instead of a timestamp: the first offset.
+/// The special timestamp that selects the log start offset.
 pub const EARLIEST: i64 = -2;
-/// Instead of a timestamp: the offset of the largest timestamp (KIP-734).
+/// The special timestamp that selects the record with the largest timestamp (KIP-734).
 pub const MAX_TIMESTAMP: i64 = -3;
 
-/// What to look up in one partition.
+/// The offset lookup for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
     /// The partition.
     pub partition: TopicPartition,
-    /// The leader epoch that the reader knows of; -1 for none.
+    /// The consumer's current leader epoch; -1 if unknown.
     pub leader_epoch: i32,
-    /// Milliseconds since 1970, or [`LATEST`], [`EARLIEST`] or [`MAX_TIMESTAMP`].
+    /// Milliseconds since the Unix epoch, or [`LATEST`], [`EARLIEST`] or [`MAX_TIMESTAMP`].
     pub timestamp: i64,
 }
 
-/// Which offsets are wanted.
+/// A native ListOffsets request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// Whether [`LATEST`] ends before transactions that have not ended.
+    /// Whether [`LATEST`] returns the last stable offset.
     pub read_committed: bool,
     /// One per partition; at most [`super::ENTRIES_MAX`].
     pub entries: &'a [Entry],
 }
 
-/// What one partition says.
+/// The lookup result for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     /// The entry's partition.
     pub partition: TopicPartition,
-    /// [`ErrorCode::None`] or why it is not known.
+    /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
-    /// The first offset whose timestamp is at least the one asked for; -1 if there is none.
+    /// The first offset with a timestamp at or after the requested one; -1 if there is none.
     pub offset: i64,
-    /// That record's timestamp; -1 if there is none.
+    /// The timestamp of the record at `offset`; -1 if there is none.
     pub timestamp: i64,
-    /// The epoch in which it was appended; -1 if unknown.
+    /// The leader epoch of the record at `offset`; -1 if unknown.
     pub leader_epoch: i32,
 }
 
-/// What the partitions say, in the order of the request.
+/// A native ListOffsets response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer<'a> {
-    /// One per entry.
+    /// One outcome per entry, in request order.
     pub outcomes: &'a [Outcome],
 }
 
-/// A list-offsets request, read from its frame.
+/// A zero-copy view of a list-offsets request.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestView<'a> {
     table: generated::ListOffsetsRequest<'a>,
 }
 
-/// A list-offsets answer, read from its frame.
+/// A zero-copy view of a list-offsets response.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerView<'a> {
     table: generated::ListOffsetsAnswer<'a>,
 }
 
 impl Request<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -93,10 +93,10 @@ impl Request<'_> {
 }
 
 impl<'a> RequestView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ListOffsetsRequest<'a>>(Kind::ListOffsets, false)?;
         no_payload(frame)?;
@@ -108,12 +108,12 @@ impl<'a> RequestView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Request::read_committed`].
+    /// Returns [`ListOffsetsRequest::read_committed`].
     pub fn read_committed(&self) -> bool {
         self.table.read_committed()
     }
 
-    /// See [`Request::entries`].
+    /// Returns [`ListOffsetsRequest::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry> + use<'a> {
         self.table.entries().unwrap_or_default().iter().map(|it| Entry {
             partition: partition(it.topic(), it.partition()),
@@ -124,10 +124,10 @@ impl<'a> RequestView<'a> {
 }
 
 impl Answer<'_> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -155,10 +155,10 @@ impl Answer<'_> {
 }
 
 impl<'a> AnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ListOffsetsAnswer<'a>>(Kind::ListOffsets, true)?;
         no_payload(frame)?;
@@ -168,7 +168,7 @@ impl<'a> AnswerView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Answer::outcomes`].
+    /// Returns [`ListOffsetsResponse::outcomes`].
     pub fn outcomes(&self) -> impl ExactSizeIterator<Item = Outcome> + use<'a> {
         self.table.outcomes().unwrap_or_default().iter().map(|it| Outcome {
             partition: partition(it.topic(), it.partition()),
@@ -180,35 +180,36 @@ impl<'a> AnswerView<'a> {
     }
 }
 
-/// Which records of one partition should go.
+/// The records to delete from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deletion {
     /// The partition.
     pub partition: TopicPartition,
-    /// Everything before this offset goes; -1: everything there is.
+    /// Records below this offset are deleted; -1 deletes all.
     pub before: i64,
 }
 
-/// Which records should go. Answered by [`super::outcomes`], one per entry.
+/// A DeleteRecords request. The response is an [`outcomes`](super::outcomes) message with one
+/// outcome per entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteRecords<'a> {
     /// One per partition; at most [`super::ENTRIES_MAX`].
     pub entries: &'a [Deletion],
-    /// How long to wait until all replicas have done it, in milliseconds.
+    /// How long to wait for all replicas to apply the deletion, in milliseconds.
     pub timeout_ms: i32,
 }
 
-/// A delete-records request, read from its frame.
+/// A zero-copy view of a delete-records request.
 #[derive(Debug, Clone, Copy)]
 pub struct DeleteRecordsView<'a> {
     table: generated::DeleteRecordsRequest<'a>,
 }
 
 impl DeleteRecords<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -228,10 +229,10 @@ impl DeleteRecords<'_> {
 }
 
 impl<'a> DeleteRecordsView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table =
             frame.table::<generated::DeleteRecordsRequest<'a>>(Kind::DeleteRecords, false)?;
@@ -244,7 +245,7 @@ impl<'a> DeleteRecordsView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`DeleteRecords::entries`].
+    /// Returns [`DeleteRecords::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Deletion> + use<'a> {
         self.table.entries().unwrap_or_default().iter().map(|it| Deletion {
             partition: partition(it.topic(), it.partition()),
@@ -252,7 +253,7 @@ impl<'a> DeleteRecordsView<'a> {
         })
     }
 
-    /// See [`DeleteRecords::timeout_ms`].
+    /// Returns [`DeleteRecords::timeout_ms`].
     pub fn timeout_ms(&self) -> i32 {
         self.table.timeout_ms()
     }

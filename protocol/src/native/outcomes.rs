@@ -1,4 +1,4 @@
-//! What every administrative request is answered with: one outcome per item, in its order.
+//! The response to all admin requests: one outcome per request item, in order.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -7,45 +7,45 @@ use super::parts::{no_payload, topic_id, uuid};
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
-/// What became of one item.
+/// The result for one item of an admin request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome<'a> {
-    /// [`ErrorCode::None`] if it was done.
+    /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
-    /// Why not, for a human; may be empty.
+    /// The error message; may be empty.
     pub message: &'a str,
     /// The id of a topic that was created or deleted.
     pub topic: Option<TopicId>,
-    /// The first offset of a partition whose records were deleted; -1 else.
+    /// The new log start offset after DeleteRecords; otherwise -1.
     pub log_start_offset: i64,
 }
 
 impl Outcome<'_> {
-    /// It was done.
+    /// A successful outcome.
     pub const DONE: Self =
         Self { error: ErrorCode::None, message: "", topic: None, log_start_offset: -1 };
 }
 
-/// What became of all items.
+/// The response to an admin request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer<'a> {
-    /// Which request is answered.
+    /// The kind of the request.
     pub kind: Kind,
     /// One per item of the request.
     pub outcomes: &'a [Outcome<'a>],
 }
 
-/// An administrative answer, read from its frame.
+/// A zero-copy view of an admin response.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerView<'a> {
     table: generated::OutcomesAnswer<'a>,
 }
 
 impl Answer<'_> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -71,17 +71,17 @@ impl Answer<'_> {
 }
 
 impl<'a> AnswerView<'a> {
-    /// Reads the answer to a request of `kind`.
+    /// Decodes the response to a request of `kind`.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame is not a valid response of that kind.
     pub fn read(frame: &Frame<'a>, kind: Kind) -> Result<Self, FrameError> {
         let table = frame.table::<generated::OutcomesAnswer<'a>>(kind, true)?;
         no_payload(frame)?;
         Ok(Self { table })
     }
 
-    /// See [`Answer::outcomes`].
+    /// Returns [`AdminResponse::outcomes`].
     pub fn outcomes(&self) -> impl ExactSizeIterator<Item = Outcome<'a>> + use<'a> {
         self.table.outcomes().unwrap_or_default().iter().map(|it| Outcome {
             error: ErrorCode::new(it.error()).unwrap_or(ErrorCode::UnknownServerError),

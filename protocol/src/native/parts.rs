@@ -1,4 +1,4 @@
-//! What several messages share: ids, partitions, and the bytes behind a header.
+//! Helpers shared by native messages: ids, partitions and payload slicing.
 
 use super::frame::{Frame, FrameError};
 use super::generated::corelog::native as generated;
@@ -12,9 +12,9 @@ pub(super) fn topic_id(id: &generated::Uuid) -> TopicId {
     TopicId::new(id.bytes().into())
 }
 
-/// A partition from a struct whose index [`check_index`] has seen.
+/// Converts a topic id and an index that [`check_index`] has validated.
 pub(super) fn partition(topic: &generated::Uuid, index: i32) -> TopicPartition {
-    let index = PartitionIndex::new(index).expect("reading the frame refused negative indexes");
+    let index = PartitionIndex::new(index).expect("decoding rejects negative indexes");
     TopicPartition { topic: topic_id(topic), index }
 }
 
@@ -22,7 +22,7 @@ pub(super) fn check_index(frame: &Frame<'_>, index: i32) -> Result<(), FrameErro
     if index >= 0 { Ok(()) } else { Err(frame.wrong("a negative partition index")) }
 }
 
-/// Proves that the entries' shares add up to the payload.
+/// Checks that the entries' sizes add up to the payload length.
 pub(super) fn check_payload(
     frame: &Frame<'_>,
     shares: impl Iterator<Item = u32>,
@@ -31,24 +31,24 @@ pub(super) fn check_payload(
     if usize::try_from(total) == Ok(frame.payload().len()) {
         Ok(())
     } else {
-        Err(frame.wrong("the entries' batches are not the payload's length"))
+        Err(frame.wrong("batch sizes that do not add up to the payload length"))
     }
 }
 
-/// The sum of the entries' shares, for a frame that is being written.
+/// Sums the entries' sizes, for encoding a frame.
 pub(super) fn payload_bytes(shares: impl Iterator<Item = u32>) -> usize {
     shares.map(|bytes| bytes as usize).fold(0, usize::saturating_add)
 }
 
-/// Cuts the next share off the payload.
+/// Splits the next `bytes` bytes off the payload.
 pub(super) fn share<'a>(rest: &mut &'a [u8], bytes: u32) -> &'a [u8] {
     let (share, after) =
-        rest.split_at_checked(bytes as usize).expect("the shares were added up when read");
+        rest.split_at_checked(bytes as usize).expect("decoding checked that the sizes add up");
     *rest = after;
     share
 }
 
-/// Refuses bytes behind the header of a message that has none.
+/// Rejects a payload on a message that must not have one.
 pub(super) fn no_payload(frame: &Frame<'_>) -> Result<(), FrameError> {
-    if frame.payload().is_empty() { Ok(()) } else { Err(frame.wrong("a payload")) }
+    if frame.payload().is_empty() { Ok(()) } else { Err(frame.wrong("an unexpected payload")) }
 }

@@ -1,7 +1,8 @@
-//! Produce (kind 32): append record batches to partitions.
+//! Produce (kind 32): appends record batches to partitions.
 //!
-//! The payload is the batches, one per entry and in their order, each exactly as
-//! [`crate::batch::RawBatch::check_produced`] wants it. Batches of one partition keep their order.
+//! The payload holds one batch per entry, in order. Each must pass
+//! [`crate::batch::RawBatch::check_produced`]. Batches for the same partition are appended in
+//! order.
 
 use flatbuffers::Vector;
 
@@ -12,21 +13,22 @@ use super::parts::{check_index, check_payload, no_payload, partition, payload_by
 use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
 
-/// Where one batch of the payload goes.
+/// The destination and size of one batch in the payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
     /// The partition.
     pub partition: TopicPartition,
-    /// The batch's size.
+    /// The batch's size, in bytes.
     pub batch_bytes: u32,
 }
 
-/// Batches to append.
+/// A native Produce request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// 0: do not answer; 1: when the leader has it on disk; -1: when all in-sync replicas have.
+    /// 0: no response; 1: respond once durable on the leader; -1: once durable on all in-sync
+    /// replicas.
     pub acks: i16,
-    /// How long to wait for that, in milliseconds.
+    /// How long to wait for the acknowledgements, in milliseconds.
     pub timeout_ms: i32,
     /// Set when the producer writes inside a transaction.
     pub transactional_id: Option<&'a str>,
@@ -34,59 +36,59 @@ pub struct Request<'a> {
     pub entries: &'a [Entry],
 }
 
-/// What became of one batch.
+/// The append result for one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
     /// The entry's partition.
     pub partition: TopicPartition,
-    /// [`ErrorCode::None`] or why it was not appended.
+    /// The error code, or [`ErrorCode::None`] on success.
     pub error: ErrorCode,
     /// The first record's offset; -1 with an error.
     pub base_offset: i64,
-    /// The timestamp the records were given, in milliseconds since 1970; -1 if they kept theirs.
+    /// The append time in milliseconds since the Unix epoch; -1 if the topic uses `CreateTime`.
     pub log_append_time_ms: i64,
-    /// The partition's first offset; -1 if it is not known.
+    /// The log start offset; -1 if unknown.
     pub log_start_offset: i64,
 }
 
-/// More about a batch that was refused.
+/// Details about a rejected batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Problem<'a> {
-    /// The batch's place among the entries.
+    /// The batch's index in the request's entries.
     pub entry: u32,
-    /// The record's place in the batch; `None` if the whole batch is meant.
+    /// The record's index in the batch; `None` if the error concerns the whole batch.
     pub record: Option<u32>,
-    /// One line for a human.
+    /// A one-line error message.
     pub message: &'a str,
 }
 
-/// What became of the batches.
+/// A native Produce response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer<'a> {
     /// One per entry of the request, in its order.
     pub outcomes: &'a [Outcome],
-    /// Details of refusals, few if any.
+    /// Details about rejected batches; usually empty.
     pub problems: &'a [Problem<'a>],
 }
 
-/// A produce request, read from its frame.
+/// A zero-copy view of a produce request.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestView<'a> {
     table: generated::ProduceRequest<'a>,
     payload: &'a [u8],
 }
 
-/// A produce answer, read from its frame.
+/// A zero-copy view of a produce response.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerView<'a> {
     table: generated::ProduceAnswer<'a>,
 }
 
 impl Request<'_> {
-    /// The request's head. Behind it go the batches, in the order of the entries.
+    /// Encodes the request head. The caller sends the batches after it, in entry order.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`] if head and batches exceed a frame.
+    /// [`FrameError::TooLarge`] if the head and batches exceed the frame size limit.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -110,10 +112,11 @@ impl Request<'_> {
 }
 
 impl<'a> RequestView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`], also if the entries' sizes do not add up to the payload.
+    /// Fails if the frame is not a valid message of this type, or the batch sizes do not add up to
+    /// the payload length.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ProduceRequest<'a>>(Kind::Produce, false)?;
         let view = Self { table, payload: frame.payload() };
@@ -125,32 +128,32 @@ impl<'a> RequestView<'a> {
         Ok(view)
     }
 
-    /// See [`Request::acks`]; any number a peer may have written.
+    /// Returns [`ProduceRequest::acks`], without validating it.
     pub fn acks(&self) -> i16 {
         self.table.acks()
     }
 
-    /// See [`Request::timeout_ms`].
+    /// Returns [`ProduceRequest::timeout_ms`].
     pub fn timeout_ms(&self) -> i32 {
         self.table.timeout_ms()
     }
 
-    /// See [`Request::transactional_id`].
+    /// Returns [`ProduceRequest::transactional_id`].
     pub fn transactional_id(&self) -> Option<&'a str> {
         self.table.transactional_id()
     }
 
-    /// How many batches there are.
+    /// Returns the number of batches.
     pub fn len(&self) -> usize {
         self.entries().len()
     }
 
-    /// Whether there is none.
+    /// Whether the request has no batches.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The batches, unchecked, and where they go.
+    /// Iterates over the partitions and their batches, which are not yet validated.
     pub fn batches(&self) -> impl ExactSizeIterator<Item = (TopicPartition, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
         self.entries().iter().map(move |entry| {
@@ -164,10 +167,10 @@ impl<'a> RequestView<'a> {
 }
 
 impl Answer<'_> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -204,10 +207,10 @@ impl Answer<'_> {
 }
 
 impl<'a> AnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ProduceAnswer<'a>>(Kind::Produce, true)?;
         no_payload(frame)?;
@@ -217,7 +220,7 @@ impl<'a> AnswerView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Answer::outcomes`].
+    /// Returns [`ProduceResponse::outcomes`].
     pub fn outcomes(&self) -> impl ExactSizeIterator<Item = Outcome> + use<'a> {
         self.table.outcomes().unwrap_or_default().iter().map(|it| Outcome {
             partition: partition(it.topic(), it.partition()),
@@ -228,7 +231,7 @@ impl<'a> AnswerView<'a> {
         })
     }
 
-    /// See [`Answer::problems`].
+    /// Returns [`ProduceResponse::problems`].
     pub fn problems(&self) -> impl ExactSizeIterator<Item = Problem<'a>> + use<'a> {
         self.table.problems().unwrap_or_default().iter().map(|it| Problem {
             entry: it.entry(),

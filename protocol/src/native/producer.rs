@@ -1,37 +1,38 @@
-//! Init producer (kind 35): an id and epoch for an idempotent or transactional producer (KIP-98).
+//! InitProducer (kind 35): assigns an id and epoch to an idempotent or transactional producer
+//! (KIP-98).
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::no_payload;
 
-/// Who asks for an identity.
+/// A request for a producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
     /// Set for a transactional producer.
     pub transactional_id: Option<&'a str>,
-    /// After how many milliseconds its transactions are aborted.
+    /// The transaction timeout, in milliseconds.
     pub transaction_timeout_ms: i32,
-    /// The identity it has and wants a new epoch for (KIP-360); -1 for none.
+    /// The current producer id, to bump its epoch (KIP-360); otherwise -1.
     pub producer_id: i64,
-    /// That identity's epoch; -1 for none.
+    /// The current producer epoch; otherwise -1.
     pub producer_epoch: i16,
 }
 
-/// The identity.
+/// The assigned producer id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer {
-    /// Its id.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
 }
 
 impl<'a> Request<'a> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -48,10 +49,10 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::InitProducerRequest<'a>>(Kind::InitProducer, false)?;
         no_payload(frame)?;
@@ -65,10 +66,10 @@ impl<'a> Request<'a> {
 }
 
 impl Answer {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -81,10 +82,10 @@ impl Answer {
         })
     }
 
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::InitProducerAnswer<'_>>(Kind::InitProducer, true)?;
         no_payload(frame)?;

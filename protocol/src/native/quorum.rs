@@ -1,91 +1,92 @@
-//! How coordinators find together: pieces of snapshots (kind 129), greetings (130) and the members of the quorum (131).
+//! Messages for quorum membership: snapshot pieces (kind 129), greetings (130) and quorum changes
+//! (131).
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::no_payload;
 
-/// Asks for a piece of the file that holds a snapshot.
+/// A request for a piece of a snapshot file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPiece {
-    /// The last entry that the snapshot covers.
+    /// The index of the last Raft entry that the snapshot covers.
     pub index: u64,
-    /// Where in the file the piece begins.
+    /// The byte offset of the piece in the file.
     pub position: u64,
-    /// How long it may be.
+    /// The maximum size of the piece, in bytes.
     pub bytes_max: u32,
 }
 
-/// The answer to [`SnapshotPiece`]; the piece is the payload.
+/// The response to [`SnapshotPiece`]; the payload is the piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPieceAnswer {
-    /// The whole file's size; 0 if there is no such snapshot any more.
+    /// The total file size in bytes; 0 if the snapshot no longer exists.
     pub file_bytes: u64,
 }
 
-/// Who a coordinator is: what it says, and what it is answered.
+/// A coordinator's identity, sent as both request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Greeting<'a> {
-    /// The number it was started with.
+    /// The coordinator's configured id.
     pub id: u32,
-    /// Its disk: another disk is another member.
+    /// The disk id. A coordinator with a new disk is a new member.
     pub disk: u64,
-    /// Where others reach it, `host:port`.
+    /// The coordinator's advertised address, as `host:port`.
     pub address: &'a str,
-    /// The cluster it is of; `None` on a disk that is new.
+    /// The coordinator's cluster id; `None` on a new disk.
     pub cluster_id: Option<&'a str>,
-    /// Whom it was told to form a quorum with: `1@host:port,2@host:port`, by number.
+    /// The configured initial quorum, sorted by id: `1@host:port,2@host:port`.
     pub quorum: &'a str,
 }
 
-/// Asks for the members of the quorum, and to change them.
+/// A request to describe the quorum and optionally add or remove a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Quorum<'a> {
-    /// `4@host:port`: the coordinator that runs there is to become a member.
+    /// The coordinator to add, as `4@host:port`.
     pub add: Option<&'a str>,
-    /// The number of a member that is to go.
+    /// The id of the member to remove.
     pub remove: Option<u32>,
 }
 
 /// A member of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member<'a> {
-    /// Its number.
+    /// The coordinator's id.
     pub id: u32,
-    /// Its disk.
+    /// The coordinator's disk id.
     pub disk: u64,
-    /// Where it is reached.
+    /// The coordinator's address.
     pub address: &'a str,
-    /// Whether it votes; one that does not is still catching up.
+    /// Whether the member votes; false for a learner that is still catching up.
     pub voter: bool,
-    /// Whether it is the controller.
+    /// Whether the member is the active controller.
     pub leader: bool,
-    /// Up to which entry its disk is known to have the log.
+    /// The highest log index known to be on the member's disk.
     pub matched: u64,
 }
 
-/// The members as the controller knows them.
+/// The controller's view of the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumAnswer<'a> {
     /// The controller's term.
     pub term: u64,
-    /// The last entry that is committed.
+    /// The commit index.
     pub commit: u64,
     /// The members.
     pub members: &'a [Member<'a>],
 }
 
-/// The members, read from their frame.
+/// A zero-copy view of a quorum response.
 #[derive(Debug, Clone, Copy)]
 pub struct QuorumAnswerView<'a> {
     table: generated::QuorumAnswer<'a>,
 }
 
 impl SnapshotPiece {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -98,10 +99,10 @@ impl SnapshotPiece {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table =
             frame.table::<generated::SnapshotPieceRequest<'_>>(Kind::SnapshotPiece, false)?;
@@ -112,10 +113,10 @@ impl SnapshotPiece {
 }
 
 impl SnapshotPieceAnswer {
-    /// The answer's head, to be sent before the piece.
+    /// Encodes the response head. The caller sends the piece after it.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         piece_bytes: usize,
@@ -128,10 +129,10 @@ impl SnapshotPieceAnswer {
         })
     }
 
-    /// Reads the answer; the piece is the frame's payload.
+    /// Decodes the response; the piece is the frame's payload.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::SnapshotPieceAnswer<'_>>(Kind::SnapshotPiece, true)?;
         Ok(Self { file_bytes: table.file_bytes() })
@@ -139,10 +140,10 @@ impl SnapshotPieceAnswer {
 }
 
 impl<'a> Greeting<'a> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -160,10 +161,10 @@ impl<'a> Greeting<'a> {
         })
     }
 
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode_answer<'e>(
         &self,
         correlation: u64,
@@ -181,10 +182,10 @@ impl<'a> Greeting<'a> {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::GreetRequest<'a>>(Kind::Greet, false)?;
         no_payload(frame)?;
@@ -197,10 +198,10 @@ impl<'a> Greeting<'a> {
         })
     }
 
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read_answer(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::GreetAnswer<'a>>(Kind::Greet, true)?;
         no_payload(frame)?;
@@ -215,10 +216,10 @@ impl<'a> Greeting<'a> {
 }
 
 impl<'a> Quorum<'a> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -233,10 +234,10 @@ impl<'a> Quorum<'a> {
         })
     }
 
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::QuorumRequest<'a>>(Kind::Quorum, false)?;
         no_payload(frame)?;
@@ -245,10 +246,10 @@ impl<'a> Quorum<'a> {
 }
 
 impl QuorumAnswer<'_> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -276,27 +277,27 @@ impl QuorumAnswer<'_> {
 }
 
 impl<'a> QuorumAnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::QuorumAnswer<'a>>(Kind::Quorum, true)?;
         no_payload(frame)?;
         Ok(Self { table })
     }
 
-    /// See [`QuorumAnswer::term`].
+    /// Returns [`QuorumResponse::term`].
     pub fn term(&self) -> u64 {
         self.table.term()
     }
 
-    /// See [`QuorumAnswer::commit`].
+    /// Returns [`QuorumResponse::commit`].
     pub fn commit(&self) -> u64 {
         self.table.commit()
     }
 
-    /// See [`QuorumAnswer::members`].
+    /// Returns [`QuorumResponse::members`].
     pub fn members(&self) -> impl ExactSizeIterator<Item = Member<'a>> + use<'a> {
         self.table.members().unwrap_or_default().iter().map(|it| Member {
             id: it.id(),

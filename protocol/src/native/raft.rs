@@ -1,77 +1,77 @@
-//! Raft (kind 128): what coordinators tell each other to agree on the metadata log.
+//! Raft (kind 128): the messages with which coordinators replicate the metadata log.
 //!
-//! A message is never answered by a frame: what it brings about is a message of its own, on the connection that the
-//! other side keeps. Numbers and names are those of Raft as the etcd family writes it; nothing is decided here.
+//! These frames have no response; a reply is a separate message on the peer's own connection. Types
+//! and fields follow etcd's Raft implementation. This module only encodes and decodes.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
 use super::generated::corelog::native as generated;
 use super::parts::{check_payload, share};
 
-/// One message.
+/// One Raft message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Message<'a> {
-    /// What it is for.
+    /// The Raft message type.
     pub kind: u8,
     /// The sender.
     pub from: u64,
-    /// Whom it is meant for.
+    /// The recipient.
     pub to: u64,
     /// The sender's term; 0 in messages that have none.
     pub term: u64,
-    /// The term of the entry before the first one of `entries`.
+    /// The term of the entry preceding `entries`.
     pub log_term: u64,
-    /// The index of that entry.
+    /// The index of the entry preceding `entries`.
     pub index: u64,
-    /// Up to where the sender knows the log to be committed.
+    /// The sender's commit index.
     pub commit: u64,
-    /// The term of the entry there.
+    /// The term of the entry at the commit index.
     pub commit_term: u64,
-    /// Whether the request that this answers is refused.
+    /// Whether this reply rejects the request.
     pub reject: bool,
-    /// Where to try next.
+    /// On rejection, a hint for the index to try next.
     pub reject_hint: u64,
-    /// The index from which on the sender needs a snapshot; 0 for none.
+    /// The index from which the sender needs a snapshot; 0 for none.
     pub request_snapshot: u64,
-    /// Of a candidate.
+    /// The candidate's election priority.
     pub priority: i64,
-    /// Given back as it came.
+    /// Opaque data that the reply echoes.
     pub context: &'a [u8],
-    /// To append, in order.
+    /// The entries to append, in order.
     pub entries: &'a [Entry<'a>],
-    /// Instead of entries that are gone.
+    /// A snapshot, sent if the needed entries have been compacted.
     pub snapshot: Option<Snapshot<'a>>,
 }
 
-/// One entry of the log.
+/// One Raft log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// 0 a decision, 1 and 2 a change of members.
+    /// 0 is a normal entry; 1 and 2 are membership changes.
     pub kind: u8,
-    /// Its place in the log.
+    /// The entry's log index.
     pub index: u64,
     /// The term in which it was appended.
     pub term: u64,
-    /// What it says.
+    /// The entry's data.
     pub data: &'a [u8],
-    /// What it says beside that.
+    /// Additional opaque data.
     pub context: &'a [u8],
 }
 
-/// What a snapshot stands for; its data is fetched on its own.
+/// The metadata of a Raft snapshot. The snapshot data is fetched separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Snapshot<'a> {
-    /// The last entry that it covers.
+    /// The index of the last entry that the snapshot covers.
     pub index: u64,
-    /// That entry's term.
+    /// The term of the last entry that the snapshot covers.
     pub term: u64,
-    /// Who votes after that entry.
+    /// The voters as of the snapshot.
     pub voters: &'a [u64],
-    /// Who only listens.
+    /// The learners as of the snapshot.
     pub learners: &'a [u64],
 }
 
-/// A message, read from its frame.
+/// A zero-copy view of a Raft message.
 #[derive(Debug, Clone, Copy)]
 pub struct MessageView<'a> {
     table: generated::RaftRequest<'a>,
@@ -79,10 +79,10 @@ pub struct MessageView<'a> {
 }
 
 impl Message<'_> {
-    /// The frame's head. The payload is each entry's data and context, in order.
+    /// Encodes the frame head. The caller sends each entry's data and context after it, in order.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(&self, encoder: &'e mut Encoder) -> Result<&'e [u8], FrameError> {
         let bytes = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let payload: usize = self.entries.iter().map(|it| it.data.len() + it.context.len()).sum();
@@ -124,10 +124,11 @@ impl Message<'_> {
 }
 
 impl<'a> MessageView<'a> {
-    /// Reads the message.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame is not a valid Raft message, or the entry sizes do not add up to the
+    /// payload length.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::RaftRequest<'a>>(Kind::Raft, false)?;
         let entries = table.entries().unwrap_or_default();
@@ -136,7 +137,7 @@ impl<'a> MessageView<'a> {
         Ok(Self { table, payload: frame.payload() })
     }
 
-    /// Everything but the lists, which are empty here.
+    /// Returns the message without its entries and snapshot.
     pub fn fixed(&self) -> Message<'a> {
         let table = &self.table;
         Message {
@@ -158,7 +159,7 @@ impl<'a> MessageView<'a> {
         }
     }
 
-    /// See [`Message::entries`].
+    /// Returns [`Message::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry<'a>> + use<'a> {
         let mut rest = self.payload;
         self.table.entries().unwrap_or_default().iter().map(move |it| Entry {
@@ -170,7 +171,7 @@ impl<'a> MessageView<'a> {
         })
     }
 
-    /// The snapshot's index and term, if there is one; then who votes and who listens.
+    /// Returns the snapshot's index, term, voters and learners, if the message has a snapshot.
     pub fn snapshot(&self) -> Option<(u64, u64, Vec<u64>, Vec<u64>)> {
         let it = self.table.snapshot()?;
         let ids = |list: Option<flatbuffers::Vector<'_, u64>>| {

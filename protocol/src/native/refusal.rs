@@ -1,4 +1,4 @@
-//! The answer to a request that failed as a whole, whatever its kind.
+//! The error response to a request of any kind that failed as a whole.
 
 use super::encoder::Encoder;
 use super::frame::{Frame, FrameError, Kind};
@@ -6,21 +6,20 @@ use super::generated::corelog::native as generated;
 use super::parts::no_payload;
 use crate::error_code::ErrorCode;
 
-/// Why there is no answer.
+/// An error that is sent in place of the normal response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal<'a> {
-    /// Kafka's number for it. Numbers that this release does not know read as
-    /// [`ErrorCode::UnknownServerError`].
+    /// The Kafka error code. Unknown codes decode as [`ErrorCode::UnknownServerError`].
     pub code: ErrorCode,
-    /// One line for a human; may be empty.
+    /// A one-line error message; may be empty.
     pub message: &'a str,
 }
 
 impl<'a> Refusal<'a> {
-    /// The head of a frame that answers the request of this correlation id.
+    /// Encodes the error as the response to the request with this correlation id.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -33,10 +32,10 @@ impl<'a> Refusal<'a> {
         })
     }
 
-    /// Reads the refusal, if the frame is one.
+    /// Decodes an error response. Returns `None` if the frame has another kind.
     ///
     /// # Errors
-    /// [`FrameError`] if it says that it is one and is malformed.
+    /// Fails if the frame is an error frame but is malformed or has no error code.
     pub fn read(frame: &Frame<'a>) -> Result<Option<Self>, FrameError> {
         if frame.kind() != Kind::Error {
             return Ok(None);

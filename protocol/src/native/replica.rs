@@ -1,7 +1,7 @@
-//! Replica fetch: a follower tells where it stands in the partitions it copies, and gets what it lacks.
+//! Replica fetch (kind 64): a follower reports its position and receives new batches.
 //!
-//! The connection is the session: the leader remembers where each partition stands and goes on from there, so a
-//! follower names only those in which something is different from what the answers would lead to.
+//! The session is tied to the connection. The leader tracks each partition's position, so the
+//! follower lists only the partitions whose position differs from what earlier responses imply.
 
 use flatbuffers::Vector;
 
@@ -14,78 +14,82 @@ use crate::error_code::ErrorCode;
 use crate::ids::TopicPartition;
 use crate::offset::Offset;
 
-/// Where a follower stands in a partition.
+/// A follower's position in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
-    /// Which one.
+    /// The partition.
     pub partition: TopicPartition,
-    /// The epoch in which it follows.
+    /// The follower's current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Where its log ends: it wants what comes from there on.
+    /// The follower's log end offset, which is its fetch offset.
     pub end: Offset,
-    /// The epoch of its last record, if it has one.
+    /// The leader epoch of the follower's last record, if any.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Everything below is on its disk; never beyond `end`.
+    /// Every record below this offset is durable on the follower. Never above `end`.
     pub durable: Offset,
-    /// Where its log starts.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// What a follower has to say, and how long it waits for news.
+/// A follower's fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request<'a> {
-    /// The follower's broker.
+    /// The follower's broker id.
     pub broker: i32,
-    /// Its registration.
+    /// The follower's broker epoch.
     pub broker_epoch: i64,
-    /// In milliseconds; `None`: it asks for nothing, only tells, and gets no answer.
+    /// The maximum time to wait for data, in milliseconds. `None` only reports progress and gets no
+    /// response.
     pub wait_ms: Option<u32>,
-    /// How many bytes of batches it takes, one batch excepted.
+    /// The payload size limit in bytes; a single batch may exceed it.
     pub bytes_max: u32,
-    /// At most [`super::ENTRIES_MAX`].
+    /// The partitions whose position changed; at most [`super::ENTRIES_MAX`].
     pub entries: &'a [Entry],
-    /// Partitions that it follows no more.
+    /// Partitions that the follower no longer replicates.
     pub forgotten: &'a [TopicPartition],
 }
 
-/// News of a partition.
+/// The leader's update for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outcome {
-    /// Which one.
+    /// The partition.
     pub partition: TopicPartition,
-    /// [`ErrorCode::None`], or why it is not copied: it is named again or not at all.
+    /// The error code, or [`ErrorCode::None`]. After an error, replication stops until the follower
+    /// lists the partition again.
     pub error: ErrorCode,
-    /// The epoch in which it is led here, if it is.
+    /// The responding broker's leader epoch, if it is the leader.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// If the logs part before the follower's end: the last epoch that they may share, and where that ended in the
-    /// leader's. Then there are no batches, and the follower must name the partition again.
+    /// If the logs diverge before the follower's log end: the last epoch that they may share, and
+    /// its end offset on the leader. No batches are sent, and the follower must list the partition
+    /// again.
     pub parting: Option<(LeaderEpoch, Offset)>,
-    /// Every record below is committed.
+    /// The high watermark: every record below it is committed.
     pub high_watermark: Offset,
-    /// The first offset that the leader has.
+    /// The leader's log start offset.
     pub log_start: Offset,
-    /// Where the follower's log must end for the batches to fit. With an error: what the follower said.
+    /// The log end offset that the follower must have before appending the batches. On error, the
+    /// offset that the follower reported.
     pub from: Offset,
-    /// Where the next batches will begin: offsets that were left out may lie before it.
+    /// The offset at which the next batches will start. Skipped offsets may precede it.
     pub next: Offset,
-    /// This partition's share of the payload.
+    /// The size of this partition's batches in the payload, in bytes.
     pub batch_bytes: u32,
 }
 
-/// News, and the batches that belong to them.
+/// The response to a replica fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer<'a> {
-    /// One for each partition that has some.
+    /// One outcome for each partition with new data or changed state.
     pub outcomes: &'a [Outcome],
 }
 
-/// A replica fetch request, read from its frame.
+/// A zero-copy view of a replica fetch request.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestView<'a> {
     table: generated::ReplicaFetchRequest<'a>,
 }
 
-/// A replica fetch answer, read from its frame.
+/// A zero-copy view of a replica fetch response.
 #[derive(Debug, Clone, Copy)]
 pub struct AnswerView<'a> {
     table: generated::ReplicaFetchAnswer<'a>,
@@ -96,16 +100,16 @@ fn epoch_number(epoch: Option<LeaderEpoch>) -> i32 {
     epoch.map_or(LeaderEpoch::NONE, LeaderEpoch::get)
 }
 
-/// An offset that the check of its frame has seen.
+/// Converts an offset that was validated during decoding.
 fn offset(value: i64) -> Offset {
-    Offset::new(value).expect("reading the frame refused negative offsets")
+    Offset::new(value).expect("decoding rejects negative offsets")
 }
 
 impl Request<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -144,10 +148,10 @@ impl Request<'_> {
 }
 
 impl<'a> RequestView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ReplicaFetchRequest<'a>>(Kind::ReplicaFetch, false)?;
         no_payload(frame)?;
@@ -161,7 +165,7 @@ impl<'a> RequestView<'a> {
                 && entry.log_start() >= 0
                 && entry.leader_epoch() >= 0;
             if !fits {
-                return Err(frame.wrong("a position that no log has"));
+                return Err(frame.wrong("an invalid log position"));
             }
         }
         for place in forgotten {
@@ -170,27 +174,27 @@ impl<'a> RequestView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`Request::broker`].
+    /// Returns [`ReplicaFetchRequest::broker`].
     pub fn broker(&self) -> i32 {
         self.table.broker()
     }
 
-    /// See [`Request::broker_epoch`].
+    /// Returns [`ReplicaFetchRequest::broker_epoch`].
     pub fn broker_epoch(&self) -> i64 {
         self.table.broker_epoch()
     }
 
-    /// See [`Request::wait_ms`].
+    /// Returns [`ReplicaFetchRequest::wait_ms`].
     pub fn wait_ms(&self) -> Option<u32> {
         u32::try_from(self.table.wait_ms()).ok()
     }
 
-    /// See [`Request::bytes_max`].
+    /// Returns [`ReplicaFetchRequest::bytes_max`].
     pub fn bytes_max(&self) -> u32 {
         self.table.bytes_max()
     }
 
-    /// See [`Request::entries`].
+    /// Returns [`ReplicaFetchRequest::entries`].
     pub fn entries(&self) -> impl ExactSizeIterator<Item = Entry> + use<'a> {
         self.table.entries().unwrap_or_default().iter().map(|it| Entry {
             partition: partition(it.topic(), it.partition()),
@@ -202,7 +206,7 @@ impl<'a> RequestView<'a> {
         })
     }
 
-    /// See [`Request::forgotten`].
+    /// Returns [`ReplicaFetchRequest::forgotten`].
     pub fn forgotten(&self) -> impl ExactSizeIterator<Item = TopicPartition> + use<'a> {
         let forgotten = self.table.forgotten().unwrap_or_default();
         forgotten.iter().map(|it| partition(it.topic(), it.partition()))
@@ -210,10 +214,10 @@ impl<'a> RequestView<'a> {
 }
 
 impl Answer<'_> {
-    /// The answer's head. Behind it go the outcomes' batches, in their order.
+    /// Encodes the response head. The caller sends the outcomes' batches after it, in order.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`] if head and batches exceed a frame.
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -248,10 +252,11 @@ impl Answer<'_> {
 }
 
 impl<'a> AnswerView<'a> {
-    /// Reads the answer.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`FrameError`], also if the outcomes' shares do not add up to the payload.
+    /// Fails if the frame is not a valid message of this type, or the batch sizes do not add up to
+    /// the payload length.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::ReplicaFetchAnswer<'a>>(Kind::ReplicaFetch, true)?;
         let view = Self { table, payload: frame.payload() };
@@ -268,7 +273,7 @@ impl<'a> AnswerView<'a> {
         Ok(view)
     }
 
-    /// The outcomes and their batches, unchecked.
+    /// Iterates over the outcomes and their batches, which are not yet validated.
     pub fn outcomes(&self) -> impl ExactSizeIterator<Item = (Outcome, &'a [u8])> + use<'a> {
         let mut rest = self.payload;
         self.raw_outcomes().iter().map(move |it| {

@@ -1,4 +1,4 @@
-//! Native frames: every message comes back, old bytes still do, and no bytes do harm.
+//! Tests native frames: round trips, compatibility with earlier releases, and malformed input.
 
 use flatbuffers::FlatBufferBuilder;
 use proptest::prelude::*;
@@ -19,7 +19,7 @@ mod samples;
 
 use samples::{ENTRIES, SAMPLES};
 
-/// Makes the checksum true again after a change of prefix or header.
+/// Recomputes the checksum after the prefix or header was modified.
 fn seal(bytes: &mut [u8]) {
     let header_bytes = u32::from_le_bytes(*bytes[16..].first_chunk().unwrap()) as usize;
     let end = (PREFIX_BYTES + header_bytes).min(bytes.len());
@@ -48,14 +48,14 @@ fn every_kind_has_a_sample_in_each_direction() {
         .map(|bytes| Frame::parse(&bytes).map(|it| (it.kind(), it.is_answer())).unwrap())
         .collect();
     for kind in Kind::ALL {
-        assert!(*kind == Kind::Raft || seen.contains(&(*kind, true)), "{kind:?} answer");
+        assert!(*kind == Kind::Raft || seen.contains(&(*kind, true)), "{kind:?} response");
         assert!(*kind == Kind::Error || seen.contains(&(*kind, false)), "{kind:?} request");
         assert_eq!(Kind::new(kind.number()), Some(*kind));
     }
 }
 
-/// Frames that version 1 wrote, one per line: a sample's name, then its bytes in hex. Lines are
-/// added, never changed: what peers of that version send must be read for ever.
+/// Frames written by protocol version 1, one per line: the sample name and the bytes in hex. Lines
+/// may be added but never changed, because these frames must always remain readable.
 const GOLDEN: &str = include_str!("tests/golden.txt");
 
 fn hex(bytes: &[u8]) -> String {
@@ -92,7 +92,7 @@ fn what_earlier_releases_wrote_is_still_read() {
 
 #[test]
 fn fields_that_a_later_release_adds_are_passed_over() {
-    // An init-producer answer with the two fields we know and two that we do not.
+    // An InitProducer response with two known and two unknown fields.
     let mut builder = FlatBufferBuilder::new();
     let text = builder.create_string("from the future");
     let start = builder.start_table();
@@ -129,7 +129,7 @@ fn fields_that_an_earlier_release_lacks_have_their_defaults() {
     assert!(request.partitions() && !request.all() && !request.create());
 }
 
-/// A frame around any header.
+/// Builds a frame around an arbitrary header.
 fn raw_frame(kind: u16, flags: u16, header: &[u8], payload: &[u8]) -> Vec<u8> {
     let mut header = header.to_vec();
     header.resize(header.len().next_multiple_of(8), 0);
@@ -178,7 +178,7 @@ fn sizes_are_refused_before_anything_is_buffered() {
         assert!(size.is_fatal());
     }
     assert_eq!(frame_size(&[1; PREFIX_BYTES - 1], FRAME_BYTES_MAX), Ok(None));
-    // A smaller limit, as before a peer has said who it is.
+    // A smaller limit, as used before a peer has identified itself.
     let bytes = raw_frame(1, 0, &[0; 8], &[0; 100]);
     assert!(frame_size(&bytes, 131).is_err());
     assert_eq!(frame_size(&bytes, 132), Ok(Some(132)));
@@ -194,7 +194,7 @@ fn frames_that_lie_are_refused() {
         if sealed {
             seal(&mut bytes);
         }
-        visit(&bytes).expect_err("it lies")
+        visit(&bytes).expect_err("the frame is malformed")
     };
     assert_eq!(changed(4, 250, true), FrameError::UnknownKind { number: 250, correlation: 7 });
     assert_eq!(changed(6, 2, true), FrameError::Flags { flags: 2 });
@@ -210,7 +210,7 @@ fn frames_that_lie_are_refused() {
         assert!(matches!(Frame::parse(&good[..cut]), Err(FrameError::Incomplete { .. })), "{cut}");
     }
 
-    // A produce whose payload is a byte shorter than its entries say.
+    // A Produce request whose payload is one byte shorter than its entries declare.
     let mut short = good.clone();
     short.pop();
     let size = u32::try_from(short.len()).unwrap();
@@ -241,7 +241,7 @@ fn a_payload_above_the_frame_is_refused_when_written() {
         produce::Request { acks: 1, timeout_ms: 1, transactional_id: None, entries: &entries };
     let mut encoder = Encoder::new();
     assert!(matches!(request.encode(1, &mut encoder), Err(FrameError::TooLarge { .. })));
-    // What fits beside the largest header always fits.
+    // A payload of `PAYLOAD_BYTES_MAX` always fits.
     let entry =
         produce::Entry { batch_bytes: u32::try_from(PAYLOAD_BYTES_MAX).unwrap(), ..ENTRIES[0] };
     let request =
@@ -262,7 +262,7 @@ fn lists_longer_than_any_request_needs_are_refused() {
 
 #[test]
 fn a_small_frame_that_claims_much_is_refused() {
-    // 5,000 entries of a list that all point to one table: a small frame, a large claim.
+    // 5,000 list entries that all point to one table: a small frame with a large apparent size.
     let mut builder = FlatBufferBuilder::new();
     let name = Some(builder.create_string("t"));
     let topic =
@@ -362,7 +362,8 @@ proptest! {
     ) {
         let mut bytes = (SAMPLES[sample].1)(&mut Encoder::new());
         for (at, to) in changes {
-            // Kind, correlation, header and payload; lengths stay, or nothing would be read.
+            // Mutate kind, correlation id, header and payload. Keep the lengths valid so that
+            // decoding proceeds.
             let at = 4 + at.index(bytes.len() - 4);
             if !(16..24).contains(&at) {
                 bytes[at] = to;

@@ -1,6 +1,6 @@
-//! Create topics (kind 48), delete topics (49) and create partitions (50).
+//! CreateTopics (kind 48), DeleteTopics (49) and CreatePartitions (50).
 //!
-//! Each is answered by [`super::outcomes`], one per topic of the request.
+//! The response to each is an [`outcomes`](super::outcomes) message with one outcome per topic.
 
 use flatbuffers::WIPOffset;
 
@@ -22,13 +22,13 @@ pub enum TopicRef<'a> {
 /// A topic to create.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewTopic<'a> {
-    /// Its name.
+    /// The topic name.
     pub name: &'a str,
-    /// How many partitions; -1 for the broker's default.
+    /// The partition count; -1 for the broker's default.
     pub partitions: i32,
-    /// How many replicas each; -1 for the broker's default.
+    /// The replication factor; -1 for the broker's default.
     pub replicas: i16,
-    /// Configurations other than the defaults: name and value.
+    /// The config overrides, as (name, value) pairs.
     pub configs: &'a [(&'a str, &'a str)],
 }
 
@@ -37,9 +37,9 @@ pub struct NewTopic<'a> {
 pub struct CreateTopics<'a> {
     /// The topics; at most [`super::ENTRIES_MAX`].
     pub topics: &'a [NewTopic<'a>],
-    /// How long to wait until they can be used, in milliseconds.
+    /// How long to wait until the topics are usable, in milliseconds.
     pub timeout_ms: i32,
-    /// Check only, change nothing.
+    /// Whether to validate the request without applying it.
     pub dry_run: bool,
 }
 
@@ -48,22 +48,22 @@ pub struct CreateTopics<'a> {
 pub struct DeleteTopics<'a> {
     /// The topics; at most [`super::ENTRIES_MAX`].
     pub topics: &'a [TopicRef<'a>],
-    /// How long to wait until they are gone, in milliseconds.
+    /// How long to wait until the topics are deleted, in milliseconds.
     pub timeout_ms: i32,
 }
 
 /// Topics that should have more partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreatePartitions<'a> {
-    /// Each topic's name and the count it will have; at most [`super::ENTRIES_MAX`].
+    /// Each topic's name and new total partition count; at most [`super::ENTRIES_MAX`].
     pub topics: &'a [(&'a str, i32)],
-    /// How long to wait until they can be used, in milliseconds.
+    /// How long to wait until the new partitions are usable, in milliseconds.
     pub timeout_ms: i32,
-    /// Check only, change nothing.
+    /// Whether to validate the request without applying it.
     pub dry_run: bool,
 }
 
-/// A create-topics request, read from its frame.
+/// A zero-copy view of a create-topics request.
 #[derive(Debug, Clone, Copy)]
 pub struct CreateTopicsView<'a> {
     table: generated::CreateTopicsRequest<'a>,
@@ -75,23 +75,23 @@ pub struct NewTopicView<'a> {
     table: generated::NewTopic<'a>,
 }
 
-/// A delete-topics request, read from its frame.
+/// A zero-copy view of a delete-topics request.
 #[derive(Debug, Clone, Copy)]
 pub struct DeleteTopicsView<'a> {
     table: generated::DeleteTopicsRequest<'a>,
 }
 
-/// A create-partitions request, read from its frame.
+/// A zero-copy view of a create-partitions request.
 #[derive(Debug, Clone, Copy)]
 pub struct CreatePartitionsView<'a> {
     table: generated::CreatePartitionsRequest<'a>,
 }
 
 impl CreateTopics<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -110,10 +110,10 @@ impl CreateTopics<'_> {
 }
 
 impl<'a> CreateTopicsView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::CreateTopicsRequest<'a>>(Kind::CreateTopics, false)?;
         no_payload(frame)?;
@@ -121,39 +121,39 @@ impl<'a> CreateTopicsView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`CreateTopics::topics`].
+    /// Returns [`CreateTopics::topics`].
     pub fn topics(&self) -> impl ExactSizeIterator<Item = NewTopicView<'a>> + use<'a> {
         self.table.topics().unwrap_or_default().iter().map(|table| NewTopicView { table })
     }
 
-    /// See [`CreateTopics::timeout_ms`].
+    /// Returns [`CreateTopics::timeout_ms`].
     pub fn timeout_ms(&self) -> i32 {
         self.table.timeout_ms()
     }
 
-    /// See [`CreateTopics::dry_run`].
+    /// Returns [`CreateTopics::dry_run`].
     pub fn dry_run(&self) -> bool {
         self.table.dry_run()
     }
 }
 
 impl<'a> NewTopicView<'a> {
-    /// See [`NewTopic::name`].
+    /// Returns [`NewTopic::name`].
     pub fn name(&self) -> &'a str {
         self.table.name().unwrap_or_default()
     }
 
-    /// See [`NewTopic::partitions`]; any number a peer may have written.
+    /// Returns [`NewTopic::partitions`], without validating it.
     pub fn partitions(&self) -> i32 {
         self.table.partitions()
     }
 
-    /// See [`NewTopic::replicas`]; any number a peer may have written.
+    /// Returns [`NewTopic::replicas`], without validating it.
     pub fn replicas(&self) -> i16 {
         self.table.replicas()
     }
 
-    /// See [`NewTopic::configs`].
+    /// Returns [`NewTopic::configs`].
     pub fn configs(&self) -> impl ExactSizeIterator<Item = (&'a str, &'a str)> + use<'a> {
         self.table
             .configs()
@@ -164,10 +164,10 @@ impl<'a> NewTopicView<'a> {
 }
 
 impl DeleteTopics<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -184,10 +184,10 @@ impl DeleteTopics<'_> {
 }
 
 impl<'a> DeleteTopicsView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table = frame.table::<generated::DeleteTopicsRequest<'a>>(Kind::DeleteTopics, false)?;
         no_payload(frame)?;
@@ -195,22 +195,22 @@ impl<'a> DeleteTopicsView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`DeleteTopics::topics`].
+    /// Returns [`DeleteTopics::topics`].
     pub fn topics(&self) -> impl ExactSizeIterator<Item = TopicRef<'a>> + use<'a> {
         self.table.topics().unwrap_or_default().iter().map(read_topic_ref)
     }
 
-    /// See [`DeleteTopics::timeout_ms`].
+    /// Returns [`DeleteTopics::timeout_ms`].
     pub fn timeout_ms(&self) -> i32 {
         self.table.timeout_ms()
     }
 }
 
 impl CreatePartitions<'_> {
-    /// The request's head; it has no payload.
+    /// Encodes the request frame, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`].
+    /// [`FrameError::TooLarge`] if the frame size limit is exceeded.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -234,10 +234,10 @@ impl CreatePartitions<'_> {
 }
 
 impl<'a> CreatePartitionsView<'a> {
-    /// Reads the request.
+    /// Decodes the request.
     ///
     /// # Errors
-    /// [`FrameError`].
+    /// Fails if the frame has another kind or direction, or is malformed.
     pub fn read(frame: &Frame<'a>) -> Result<Self, FrameError> {
         let table =
             frame.table::<generated::CreatePartitionsRequest<'a>>(Kind::CreatePartitions, false)?;
@@ -246,18 +246,18 @@ impl<'a> CreatePartitionsView<'a> {
         Ok(Self { table })
     }
 
-    /// See [`CreatePartitions::topics`]; counts are any number a peer may have written.
+    /// Returns [`CreatePartitions::topics`]. The counts are not validated.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = (&'a str, i32)> + use<'a> {
         let topics = self.table.topics().unwrap_or_default();
         topics.iter().map(|it| (it.topic().unwrap_or_default(), it.partitions()))
     }
 
-    /// See [`CreatePartitions::timeout_ms`].
+    /// Returns [`CreatePartitions::timeout_ms`].
     pub fn timeout_ms(&self) -> i32 {
         self.table.timeout_ms()
     }
 
-    /// See [`CreatePartitions::dry_run`].
+    /// Returns [`CreatePartitions::dry_run`].
     pub fn dry_run(&self) -> bool {
         self.table.dry_run()
     }
@@ -294,7 +294,7 @@ pub(super) fn topic_ref<'b>(
     generated::TopicRef::create(builder, &generated::TopicRefArgs { name, id: id.as_ref() })
 }
 
-/// Proves what [`read_topic_ref`] relies on: each has a name or an id.
+/// Checks that every reference has a name or an id, as [`read_topic_ref`] requires.
 pub(super) fn check_topic_refs<'a>(
     frame: &Frame<'_>,
     topics: flatbuffers::Vector<'a, flatbuffers::ForwardsUOffset<generated::TopicRef<'a>>>,

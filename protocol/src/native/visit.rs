@@ -1,4 +1,4 @@
-//! Reads any frame to its last field: for tests and fuzzing, which know no kind in advance.
+//! Decodes every field of a frame of any kind, for tests and fuzzing.
 
 use super::refusal::Refusal;
 use super::{
@@ -6,11 +6,11 @@ use super::{
     outcomes, produce, producer, quorum, raft, replica, topics,
 };
 
-/// Reads a frame as whatever it says it is, looks at everything in it, and returns how much that
-/// was.
+/// Decodes a frame according to its kind, reads its contents, and returns a count of the bytes and
+/// items visited.
 ///
 /// # Errors
-/// [`FrameError`].
+/// Fails if the frame or its message is malformed.
 pub fn visit(bytes: &[u8]) -> Result<usize, FrameError> {
     let frame = Frame::parse(bytes)?;
     let mut seen = frame.payload().len();

@@ -1,4 +1,4 @@
-//! Offsets count forward and never wrap.
+//! Tests offset arithmetic.
 
 use super::*;
 

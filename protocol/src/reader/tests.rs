@@ -1,4 +1,4 @@
-//! The reader's bounds: what is refused, and with which error.
+//! Tests the reader's limits and their errors.
 
 use super::*;
 
@@ -49,7 +49,7 @@ fn a_claim_is_held_against_the_bytes_the_limits_and_the_budget() {
         assert_eq!(from.claim(2, 1, 0), Err(DecodeError::OverCap(cap)));
         from.cap_next(cap);
         assert_eq!(from.claim(1, 1, 0), Ok(()));
-        // The limit is for the arrays that say so, and for one array at a time.
+        // A cap applies only to the next array.
         assert_eq!(from.claim(max, 1, 0), Ok(()));
     }
 
@@ -58,7 +58,7 @@ fn a_claim_is_held_against_the_bytes_the_limits_and_the_budget() {
     assert_eq!(from.claim(25, 1, 1), Err(DecodeError::OverBudget), "1800 of 1824 bytes are spent");
     assert_eq!(from.claim(24, 1, 1), Ok(()));
 
-    // Many small lists may take more, but only up to a size.
+    // The relaxed budget is larger but capped.
     let mut from = Reader::request(&bytes[..100]).roomy();
     assert_eq!(from.claim(100, 1, 42), Ok(()));
     assert_eq!(from.claim(25, 1, 1), Err(DecodeError::OverBudget), "4200 of 4224 bytes are spent");
@@ -82,7 +82,7 @@ fn a_tag_section_is_walked_field_by_field() {
         }
         Ok(false)
     })
-    .expect("the section is whole");
+    .expect("the section is valid");
     assert_eq!(seen, [(1, 2), (7, 0), (9, 1)]);
     assert_eq!(from.rest(), [0x55]);
     assert_eq!(from.finish(), Err(DecodeError::Trailing(1)));
@@ -115,6 +115,6 @@ fn a_long_name_has_few_partitions() {
     assert_eq!(claim(Reader::request(&bytes), 249, 100_000), Ok(()));
     assert_eq!(claim(Reader::request(&bytes), 16_384, 4_096), Ok(()));
     assert_eq!(claim(Reader::request(&bytes), 16_384, 4_097), too_many);
-    // What is in a log has been let in.
+    // Data from a log was already accepted, so this limit does not apply.
     assert_eq!(claim(Reader::new(&bytes, Limits::REQUEST), 16_384, 4_097), Ok(()));
 }

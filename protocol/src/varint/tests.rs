@@ -1,4 +1,4 @@
-//! Varints: round trips, edges and lies.
+//! Tests varint round trips, boundary values and malformed input.
 
 use proptest::prelude::*;
 

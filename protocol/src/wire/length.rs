@@ -1,4 +1,5 @@
-//! Lengths and counts: fixed and plain, or varints and one more than they say.
+//! Lengths and counts: fixed-width integers, or in flexible versions varints of the length plus
+//! one.
 
 use super::{EncodeError, Version, Wire};
 use crate::reader::{DecodeError, Reader};
@@ -77,7 +78,7 @@ pub(crate) fn put_array_count(
     put_length::<i32>(into, version, count)
 }
 
-/// Writes the length of bytes that travel outside the buffer.
+/// Writes the length of a byte array whose contents are sent separately.
 pub(crate) fn put_bytes_length(
     into: &mut Vec<u8>,
     version: Version,

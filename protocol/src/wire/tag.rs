@@ -13,10 +13,10 @@ pub(crate) fn put_tag<'a>(
     put_tag_with(into, tag, |into| field.encode_tagged(into, version))
 }
 
-/// Writes one tagged field whose value `put` appends.
+/// Writes one tagged field whose value is appended by `put`.
 ///
-/// The length is known only afterwards. One byte is kept for it, and the rare value of 128 bytes or more is moved up to
-/// make room, so that no second buffer is needed.
+/// The length is known only afterwards. One byte is reserved for it, and the rare value of 128
+/// bytes or more is shifted to fit a longer length, so that no second buffer is needed.
 pub(crate) fn put_tag_with(
     into: &mut Vec<u8>,
     tag: u32,
@@ -34,7 +34,7 @@ pub(crate) fn put_tag_with(
             let end = into.len();
             put_count(into, bytes)?;
             let length_bytes = into.len() - end;
-            // The length now stands behind the value: turn it to the front.
+            // The length was appended after the value; rotate it to the front.
             into[start..].rotate_right(length_bytes);
         }
     }

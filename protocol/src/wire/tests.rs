@@ -1,4 +1,4 @@
-//! The vocabulary, one word at a time, and the rules that `message!` derives.
+//! Tests the encoding of each primitive type and the code that `message!` generates.
 
 use super::*;
 use crate::reader::Cap;
@@ -6,14 +6,14 @@ use crate::reader::Cap;
 const PLAIN: Version = Version { number: 1, flexible: false };
 const COMPACT: Version = Version { number: 9, flexible: true };
 
-/// The bytes of one value, and the value read back from them.
+/// Checks that `value` encodes to `bytes` and decodes back.
 fn check<'a, T: Wire<'a> + PartialEq + std::fmt::Debug>(
     value: &T,
     version: Version,
     bytes: &'a [u8],
 ) {
     let mut written = Vec::new();
-    value.encode(&mut written, version).expect("it can be said");
+    value.encode(&mut written, version).expect("encodable");
     assert_eq!(written, bytes, "{value:?}");
     let mut from = Reader::request(bytes);
     assert_eq!(T::decode(&mut from, version).as_ref(), Ok(value));
@@ -67,7 +67,7 @@ fn an_error_number_that_nobody_knows_reads_as_unknown() {
 }
 
 crate::message! {
-    /// One of everything that `message!` can declare.
+    /// A message that uses every feature of `message!`.
     struct Everything<'a> {
         always: i32, in 0..;
         with_default: i64 = -1, in 0..;
@@ -118,7 +118,7 @@ fn null_is_said_only_where_it_may_be() {
     let bytes = said(&null, 2).expect("null from version 2 on");
     let version = |number| Version { number, flexible: false };
     assert_eq!(Everything::decode(&mut Reader::request(&bytes), version(2)), Ok(null));
-    let mut old = said(&sane(), 0).expect("it can be said");
+    let mut old = said(&sane(), 0).expect("encodable");
     old[12..14].copy_from_slice(&[0xff, 0xff]);
     let read = Everything::decode(&mut Reader::request(&old), version(0));
     assert_eq!(read, Err(DecodeError::UnexpectedNull));
@@ -126,22 +126,22 @@ fn null_is_said_only_where_it_may_be() {
 
 #[test]
 fn a_structure_that_may_be_null_has_a_byte_before_it() {
-    let bytes = said(&sane(), 3).expect("it can be said");
+    let bytes = said(&sane(), 3).expect("encodable");
     assert_eq!(bytes.last(), Some(&0xff));
     let bytes = said(&Everything { nested: Some(Item { number: 4 }), ..sane() }, 3);
-    assert!(bytes.expect("it can be said").ends_with(&[1, 0, 4]));
+    assert!(bytes.expect("encodable").ends_with(&[1, 0, 4]));
 }
 
 #[test]
 fn tagged_fields_travel_only_when_they_say_something() {
-    let plain = said(&sane(), 9).expect("it can be said");
+    let plain = said(&sane(), 9).expect("encodable");
     assert_eq!(plain.last(), Some(&0), "an empty tag section");
     let tagged = Everything { hint: 1, text: "t", ..sane() };
     let expected = [&plain[..plain.len() - 1], &[2, 0, 4, 0, 0, 0, 1, 5, 2, 2, b't']].concat();
     assert_eq!(said(&tagged, 9), Ok(expected.clone()));
     let read = Everything::decode(&mut Reader::request(&expected), COMPACT);
     assert_eq!(read, Ok(tagged));
-    // Before their version one is an error, the other is dropped.
+    // In an earlier version, `hint` is an error and `text` (`else ignored`) is dropped.
     assert_eq!(
         said(&Everything { hint: 1, ..sane() }, 3),
         Err(EncodeError::NotInVersion { field: "hint", version: 3 })
@@ -154,7 +154,7 @@ fn long_tagged_values_are_moved_up_to_make_room_for_their_length() {
     for count in [62, 63, 64, 127, 8_190, 8_191, 8_192, 9_000] {
         let items: Vec<Item> = (0..count).map(|number| Item { number }).collect();
         let message = Everything { items, ..sane() };
-        let bytes = said(&message, 10).expect("it can be said");
+        let bytes = said(&message, 10).expect("encodable");
         let version = Version { number: 10, flexible: true };
         let mut from = Reader::request(&bytes);
         assert_eq!(Everything::decode(&mut from, version), Ok(message), "{count} items");
@@ -169,7 +169,7 @@ fn a_count_is_held_against_the_limit_it_is_declared_with() {
         let item = Item { number: 1 };
         let message =
             Everything { list: vec![item.clone(); list], items: vec![item; items], ..sane() };
-        let bytes = said(&message, 10).expect("it can be said");
+        let bytes = said(&message, 10).expect("encodable");
         Everything::decode(&mut Reader::request(&bytes), version).map(|_| ())
     };
     assert_eq!(with(100_000, 10_000), Ok(()));
@@ -181,7 +181,7 @@ fn a_count_is_held_against_the_limit_it_is_declared_with() {
 fn the_fewest_bytes_are_those_of_the_emptiest_value() {
     for number in [0, 2, 3, 9, 10] {
         let version = Version { number, flexible: number >= 9 };
-        let bytes = said(&sane(), number).expect("it can be said").len();
+        let bytes = said(&sane(), number).expect("encodable").len();
         assert_eq!(Everything::min_bytes(version), bytes, "v{number}");
     }
 }

@@ -1,17 +1,18 @@
-//! Large memory in pieces of any size from one region: what one size leaves free another takes, with the
-//! pages that it has. Fresh pages cost more than to fill them.
+//! An arena that serves large allocations of any size from one region. Freed memory keeps its pages
+//! and can be reused for any size, because faulting in new pages costs more than filling them.
 //!
 //! ```text
-//! 0                                              twice what may have pages
-//! ├ used ┼ free ┼ used ┼ bare ┼ free ┼ ..... bare ┤    in units of 64 KiB
+//! 0                                             twice the memory budget
+//! ├ used ┼ free ┼ used ┼ unbacked ┼ free ┼ ... unbacked ┤    in units of 64 KiB
 //! ```
-//! The address space is larger than the memory, so that a piece finds room when what is free lies in shreds.
+//! The address range is larger than the budget so that allocations succeed even when free memory is
+//! fragmented.
 //!
-//! Soundness rests on two facts:
-//! 1. A unit is in one [`Piece`], or `free`, or `bare`, and moves from one to the other under the lock: nobody
-//!    but a piece refers to its memory.
-//! 2. All of it is initialized: the kernel and `alloc_zeroed` begin with zeros, and a piece leaves behind what
-//!    was written to it.
+//! Soundness rests on two invariants:
+//! 1. Each unit belongs to exactly one [`Piece`], to `free` or to `unbacked`, and moves between
+//!    them only under the lock. Only the owning piece refers to its memory.
+//! 2. All memory is initialized: the kernel and `alloc_zeroed` return zeros, and a dropped piece
+//!    leaves its contents behind.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,17 +24,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::BLOCK_BYTES;
 use crate::real::memory;
 
-/// Pieces are multiples of this, so that shreds stay useful.
+/// Allocation granularity. Large enough that free fragments remain useful.
 pub(super) const UNIT_BYTES: usize = 64 << 10;
-/// One part in so many of the planned memory may be free, however much is in use.
+/// 1/`RESERVE_SHARE` of the budget may stay free and backed by pages, however much memory is in
+/// use.
 const RESERVE_SHARE: usize = 16;
 
-/// One shard's memory for everything from a unit on. Pieces come back from whatever thread had them last.
+/// One shard's memory for allocations of at least one unit. Pieces may be returned from any thread.
 pub(super) struct Arena {
-    /// `None`: the system did not give as much.
+    /// `None` if the address range could not be reserved.
     region: Option<Region>,
     state: Mutex<State>,
-    /// Bytes with pages, in use or free, and the free ones among them. They change under the lock.
+    /// Bytes backed by pages (in use or free), and how many of them are free. Updated under the
+    /// lock.
     all_bytes: AtomicUsize,
     free_bytes: AtomicUsize,
     bytes_max: usize,
@@ -41,14 +44,15 @@ pub(super) struct Arena {
 
 #[derive(Default)]
 struct State {
-    /// With pages.
+    /// Unused units that are backed by pages.
     free: Extents,
-    /// Without.
+    /// Unused units that are not backed by pages.
     bare: Extents,
 }
 
 impl Arena {
-    /// Keeps the pages of what comes back as long as there are no more than `bytes_max`, and of a reserve in any case.
+    /// Creates an arena that keeps freed pages while its total is at most `bytes_max`. A reserve is
+    /// always kept.
     pub(super) fn new(bytes_max: usize) -> Arc<Self> {
         let units = bytes_max.saturating_mul(2) / UNIT_BYTES;
         let region = Region::new(units);
@@ -72,7 +76,7 @@ impl Arena {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// A piece of at least `bytes`, and whether it has pages that were used before.
+    /// Allocates at least `bytes`. The flag is true if the piece reuses existing pages.
     pub(super) fn take(self: &Arc<Self>, bytes: usize) -> (Piece, bool) {
         let bytes = bytes.max(1).next_multiple_of(UNIT_BYTES);
         let mut state = self.state();
@@ -89,8 +93,9 @@ impl Arena {
         (Piece { base, bytes, first, arena: self.clone() }, known.is_some())
     }
 
-    /// As [`Self::give_up`], but a reserve stays. While more is in use than was planned, every piece would lose its pages when it
-    /// comes back, and the next one get new ones: that doubles what a byte costs.
+    /// Like [`Self::release_pages`], but keeps a reserve. Otherwise, while usage exceeds the
+    /// budget, every freed piece would lose its pages and the next would fault in new ones,
+    /// doubling the cost per byte.
     pub(super) fn trim(&self, bytes: usize) -> usize {
         let spare = self.free_bytes().saturating_sub(self.bytes_max / RESERVE_SHARE);
         match bytes.min(spare) {
@@ -99,8 +104,8 @@ impl Arena {
         }
     }
 
-    /// Returns the pages of free memory to the machine until at least `bytes` have gone, the shortest
-    /// pieces first: they are the least likely to be of use.
+    /// Returns free pages to the OS until at least `bytes` are released, and returns the amount.
+    /// The shortest extents go first, since they are the least likely to be reused.
     pub(super) fn give_up(&self, bytes: usize) -> usize {
         let mut gone = 0;
         let mut state = self.state();
@@ -117,11 +122,11 @@ impl Arena {
         gone
     }
 
-    /// Takes the pages from units that nobody has.
+    /// Discards the pages of unused units and marks them as unbacked.
     fn strip(&self, state: &mut State, first: usize, units: usize) {
         if let Some(region) = &self.region {
-            // SAFETY: the caller took them out of `free`, and holds the lock: nobody
-            // finds them (fact 1) before they are in `bare`.
+            // SAFETY: the caller removed these units from `free` and holds the lock, so they cannot
+            // be allocated until they are in `unbacked` (invariant 1).
             unsafe { region.forget(first, units) };
         }
         state.bare.put(first, units);
@@ -132,10 +137,11 @@ impl Arena {
     }
 }
 
-/// Memory from the allocator, when the region has no room.
+/// Falls back to the global allocator when the region is exhausted.
 fn allocate(bytes: usize) -> NonNull<u8> {
     let layout = layout(bytes);
-    // SAFETY: `alloc_zeroed` wants a size above zero, and `Arena::take` rounds up to a unit at least.
+    // SAFETY: `alloc_zeroed` requires a non-zero size, and `Arena::take` rounds up to at least one
+    // unit.
     let base = unsafe { alloc_zeroed(layout) };
     NonNull::new(base).unwrap_or_else(|| handle_alloc_error(layout))
 }
@@ -145,16 +151,17 @@ fn layout(bytes: usize) -> Layout {
         .expect("sizes are bounded far below the address space")
 }
 
-/// Whole units of memory, every byte of them written before. They return to their arena when dropped.
+/// An allocation of whole, initialized units. Returned to its arena on drop.
 pub(super) struct Piece {
     base: NonNull<u8>,
     bytes: usize,
-    /// Its first unit; `None` if the allocator gave it.
+    /// Index of the first unit, or `None` if the memory came from the global allocator.
     first: Option<usize>,
     arena: Arc<Arena>,
 }
 
-// SAFETY: nobody else refers to its memory (fact 1), which no thread owns, and the arena is `Send` and `Sync` itself.
+// SAFETY: a piece owns its memory exclusively (invariant 1), the memory is not tied to a thread,
+// and the arena is `Send` and `Sync`.
 unsafe impl Send for Piece {}
 
 impl Piece {
@@ -168,16 +175,17 @@ impl Piece {
 
 impl AsRef<[u8]> for Piece {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: `base` has `bytes` bytes, initialized (fact 2), which nobody changes while this borrow lives: that
-        // takes `&mut self`, or a chunk, and a chunk never lends the piece that it writes to.
+        // SAFETY: `base` points to `bytes` initialized bytes (invariant 2). They cannot change
+        // during this borrow: writing requires `&mut self` or a chunk, and a chunk never exposes
+        // the piece it writes to.
         unsafe { slice::from_raw_parts(self.base.as_ptr(), self.bytes) }
     }
 }
 
 impl AsMut<[u8]> for Piece {
     fn as_mut(&mut self) -> &mut [u8] {
-        // SAFETY: `base` has `bytes` bytes, initialized (fact 2); they are the piece's alone (fact 1), and `&mut self`
-        // excludes every other borrow of it.
+        // SAFETY: `base` points to `bytes` initialized bytes (invariant 2) that this piece owns
+        // exclusively (invariant 1), and `&mut self` excludes all other borrows.
         unsafe { slice::from_raw_parts_mut(self.base.as_ptr(), self.bytes) }
     }
 }
@@ -191,8 +199,8 @@ impl Drop for Piece {
             arena.free_bytes.fetch_add(self.bytes, Ordering::Relaxed);
             drop(state);
         } else {
-            // SAFETY: without a first unit the memory is from `allocate`, for the same number of bytes and so the same
-            // layout; a piece is no `Clone`, so it is freed once.
+            // SAFETY: `first` is `None`, so the memory came from `allocate` with the same size and
+            // layout. `Piece` is not `Clone`, so it is freed only once.
             unsafe { dealloc(self.base.as_ptr(), layout(self.bytes)) };
             arena.all_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         }
@@ -200,47 +208,49 @@ impl Drop for Piece {
     }
 }
 
-/// Address space, zeros wherever nobody has written.
+/// A reserved address range. Memory that was never written reads as zeros.
 struct Region {
     base: NonNull<u8>,
     bytes: usize,
 }
 
-// SAFETY: a mapping belongs to the process, not to a thread: any of them may use and unmap it.
+// SAFETY: a mapping belongs to the process, so any thread may use or unmap it.
 unsafe impl Send for Region {}
-// SAFETY: shared, it only computes addresses; `forget` is unsafe, and its callers hold the arena's lock.
+// SAFETY: safe methods on `&Region` only compute addresses. `discard_pages` is unsafe, and its
+// callers hold the arena's lock.
 unsafe impl Sync for Region {}
 
 impl Region {
-    /// `None`: the system does not give as much.
+    /// Returns `None` if the address range cannot be reserved.
     fn new(units: usize) -> Option<Self> {
         let bytes = units * UNIT_BYTES;
         memory::reserve(bytes).map(|base| Self { base, bytes })
     }
     fn unit(&self, at: usize) -> NonNull<u8> {
         debug_assert!(at * UNIT_BYTES < self.bytes);
-        // SAFETY: extents hold units of the region only.
+        // SAFETY: extents contain only units of this region, so the offset is in bounds.
         unsafe { self.base.add(at * UNIT_BYTES) }
     }
-    /// Returns the pages of units.
+    /// Returns the pages of these units to the OS.
     ///
     /// # Safety
-    /// Nobody has them.
+    /// The units must not be in use.
     unsafe fn forget(&self, first: usize, units: usize) {
         let base = self.unit(first).as_ptr().cast();
-        // SAFETY: the units lie in the region, and the caller alone has them.
+        // SAFETY: the units are inside the region, and the caller has exclusive access to them.
         memory::forget(unsafe { slice::from_raw_parts_mut(base, units * UNIT_BYTES) });
     }
 }
 
 impl Drop for Region {
     fn drop(&mut self) {
-        // SAFETY: every piece keeps the arena, and so this region, alive: nobody refers to it any more.
+        // SAFETY: every piece keeps the arena and its region alive, so no references to the region
+        // remain.
         unsafe { memory::unreserve(self.base, self.bytes) };
     }
 }
 
-/// Units, by place and by length. Neighbours are one extent.
+/// Runs of units, indexed by position and by length. Adjacent runs are merged.
 #[derive(Default)]
 struct Extents {
     by_first: BTreeMap<usize, usize>,
@@ -248,14 +258,14 @@ struct Extents {
 }
 
 impl Extents {
-    /// The first `units` of the shortest extent that has as many.
+    /// Best fit: takes `units` from the start of the shortest extent that is large enough.
     fn take(&mut self, units: usize) -> Option<usize> {
         let &(all, first) = self.by_units.range((units, 0)..).next()?;
         self.take_at(first, all, units);
         Some(first)
     }
 
-    /// The first `units` of an extent that has `all`.
+    /// Takes the first `units` of the extent at `first`, whose length is `all`.
     fn take_at(&mut self, first: usize, all: usize, units: usize) {
         self.remove(first, all);
         if all > units {

@@ -1,5 +1,5 @@
-//! Memory that a large frame is received into, and that whoever wants its bytes may keep: sent to
-//! the disk from there, they are never copied.
+//! Receive buffers for large frames. Storage can keep the buffer and write it to disk without
+//! copying.
 
 use std::ops::Range;
 
@@ -8,51 +8,52 @@ use bytes::Bytes;
 use super::BLOCK_BYTES;
 use super::arena::Piece;
 
-/// A frame on its way in.
+/// A frame that is being received.
 pub struct Frame {
     memory: Piece,
-    /// Where in the memory it lies.
+    /// The frame's byte range in `memory`.
     range: Range<usize>,
     received: usize,
 }
 
 impl Frame {
-    /// What memory it takes, wherever its aligned byte is.
+    /// Memory needed for a frame of `bytes`, including slack for alignment.
     pub(super) const fn memory_bytes(bytes: usize) -> usize {
         bytes + BLOCK_BYTES
     }
 
-    /// A frame of `bytes` in `memory`, its byte at `aligned` at a block boundary.
+    /// Places a frame of `bytes` in `memory` so that its byte at offset `aligned` is on a block
+    /// boundary.
     pub(super) fn new(memory: Piece, bytes: usize, aligned: usize) -> Self {
         let start = aligned.next_multiple_of(BLOCK_BYTES) - aligned;
         Self { memory, range: start..start + bytes, received: 0 }
     }
 
-    /// Its whole size.
+    /// Total size of the frame in bytes.
     pub fn bytes(&self) -> usize {
         self.range.len()
     }
 
-    /// How much of it has arrived.
+    /// Number of bytes received so far.
     pub fn received(&self) -> usize {
         self.received
     }
 
-    /// Where the rest of it goes.
+    /// The part of the buffer that is still to be filled.
     pub fn missing(&mut self) -> &mut [u8] {
         &mut self.memory.as_mut()[self.range.start + self.received..self.range.end]
     }
 
-    /// So many of the missing bytes were written.
+    /// Marks the next `bytes` bytes as received.
     ///
     /// # Panics
-    /// If there are more than were missing: that is our own mistake, never input.
+    /// If `bytes` exceeds the unfilled part.
     pub fn arrived(&mut self, bytes: usize) {
-        assert!(self.received + bytes <= self.bytes(), "a frame ends where it ends");
+        assert!(self.received + bytes <= self.bytes(), "advanced past the end of the frame");
         self.received += bytes;
     }
 
-    /// The whole frame.
+    /// Returns the complete frame.
     pub fn finish(self) -> Bytes {
         Bytes::from_owner(self.memory).slice(self.range)
     }

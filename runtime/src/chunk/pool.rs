@@ -1,4 +1,5 @@
-//! Recycled memory: fresh memory costs a page fault per 4 KiB (1.6 us), recycled memory none.
+//! A per-shard memory pool. New memory costs a page fault per 4 KiB (1.6 us); recycled memory costs
+//! none.
 
 use std::alloc::Layout;
 use std::cell::{Cell, RefCell};
@@ -13,16 +14,16 @@ use super::arena::{Arena, Piece, UNIT_BYTES};
 use super::frame::Frame;
 use crate::real;
 
-/// Small sizes, kept each for itself: 4, 8, 16 and 32 KiB.
+/// Number of small size classes: 4, 8, 16 and 32 KiB.
 const CLASS_COUNT: usize = (UNIT_BYTES / BLOCK_BYTES).ilog2() as usize;
 
-/// One shard's free memory: small pieces by size, last in, first out, so that warm memory is used
-/// first; large ones in an arena.
+/// One shard's memory pool. Small buffers are kept in one LIFO list per size class, so that
+/// cache-warm memory is reused first. Large buffers come from an arena.
 pub(crate) struct Pool {
     paging: Paging,
     small: RefCell<[Vec<Small>; CLASS_COUNT]>,
     large: Arc<Arena>,
-    /// Of everything here, in use or free.
+    /// Budget for all memory of the pool, in use or free.
     all_bytes_max: usize,
     small_free_bytes: Cell<usize>,
     small_used_bytes: Cell<usize>,
@@ -30,29 +31,29 @@ pub(crate) struct Pool {
     recycled_count: Cell<u64>,
 }
 
-/// When fresh memory gets its pages.
+/// When the pages of newly allocated memory are faulted in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Paging {
-    /// Many at once, before they are written to: a quarter of what a fault for each page costs.
+    /// In bulk, before the first write. Costs a quarter as much as one fault per page.
     Ahead,
-    /// When they are touched.
+    /// On first access.
     OnTouch,
 }
 
-/// What a shard's memory pool holds and did.
+/// Usage and counters of a shard's memory pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PoolStats {
     /// Bytes that are in use.
     pub used_bytes: usize,
     /// Bytes kept for reuse.
     pub free_bytes: usize,
-    /// Pieces of memory that had no pages before.
+    /// Number of allocations that needed new pages.
     pub fresh_count: u64,
-    /// Pieces that were served from kept memory.
+    /// Number of allocations served from recycled memory.
     pub recycled_count: u64,
 }
 
-/// Memory that starts at a block boundary, every byte of it initialized.
+/// Block-aligned, fully initialized memory.
 pub(super) enum Memory {
     Small(Small),
     Large(Piece),
@@ -74,7 +75,8 @@ impl Memory {
 }
 
 impl Pool {
-    /// Keeps what comes back as long as there are no more than `all_bytes_max` in use and free.
+    /// Creates a pool that keeps freed memory while used plus free memory is at most
+    /// `all_bytes_max`.
     pub(crate) fn new(paging: Paging, all_bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
             paging,
@@ -99,7 +101,7 @@ impl Pool {
         }
     }
 
-    /// Memory for at least `bytes`, and whether it is for the taker to ask for its pages.
+    /// Allocates at least `bytes`. The flag is true if the caller should pre-fault the pages.
     pub(super) fn take(&self, bytes: usize) -> (Memory, bool) {
         let Some(class) = class_of(bytes) else {
             let (piece, wants_pages) = self.take_large(bytes);
@@ -130,7 +132,7 @@ impl Pool {
         (piece, !recycled && self.paging == Paging::Ahead)
     }
 
-    /// Counts; what is fresh makes others give way.
+    /// Counts an allocation. If new memory exceeds the budget, releases free memory to compensate.
     fn note(&self, recycled: bool) {
         let count = if recycled { &self.recycled_count } else { &self.fresh_count };
         count.set(count.get() + 1);
@@ -145,7 +147,8 @@ impl Pool {
         self.small_used_bytes.get() + self.small_free_bytes.get() + self.large.all_bytes()
     }
 
-    /// Returns free small memory to the allocator until at least so much has gone, the largest first.
+    /// Returns free small buffers to the allocator, largest first, until at least `bytes` are
+    /// released.
     fn give_up_small(&self, bytes: usize) {
         let mut gone = 0;
         for class in self.small.borrow_mut().iter_mut().rev() {
@@ -158,19 +161,19 @@ impl Pool {
         self.small_free_bytes.set(self.small_free_bytes.get() - gone);
     }
 
-    /// Returns all free memory to the machine.
+    /// Returns all free memory to the OS.
     pub(crate) fn release(&self) {
         for mut small in self.small.take().into_iter().flatten() {
-            // The allocator would keep it.
+            // Discard the pages explicitly; the allocator would keep them resident.
             real::memory::forget(small.bytes());
         }
         self.small_free_bytes.set(0);
         self.large.give_up(usize::MAX);
     }
 
-    /// Keeps the memory for reuse, or frees it when enough is kept.
+    /// Keeps the memory for reuse, or frees it if the pool is over its budget.
     pub(super) fn put(&self, memory: Memory) {
-        // Large memory finds its way back by itself.
+        // A large piece returns to the arena when it is dropped.
         let Memory::Small(small) = memory else { return };
         let bytes = small.layout.size();
         self.small_used_bytes.set(self.small_used_bytes.get() - bytes);
@@ -183,7 +186,7 @@ impl Pool {
     }
 }
 
-/// Which of the small sizes holds `bytes`.
+/// The smallest size class that holds `bytes`, or `None` for a large allocation.
 fn class_of(bytes: usize) -> Option<usize> {
     let class = bytes.div_ceil(BLOCK_BYTES).next_power_of_two().ilog2() as usize;
     (class < CLASS_COUNT).then_some(class)
@@ -205,8 +208,8 @@ impl Small {
         Self { base, layout }
     }
     fn bytes(&mut self) -> &mut [MaybeUninit<u8>] {
-        // SAFETY: `base` came from the allocator with as many bytes, and whoever borrows it to change it is
-        // the only one who has it: a chunk keeps its own until nobody sees it any more.
+        // SAFETY: `base` was allocated with this size, and `&mut self` gives exclusive access: a
+        // chunk keeps its `Small` until the last reference is dropped.
         unsafe { slice::from_raw_parts_mut(self.base.as_ptr().cast(), self.layout.size()) }
     }
 }

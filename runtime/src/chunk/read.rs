@@ -1,4 +1,4 @@
-//! What a read from disk returns: shared bytes.
+//! Shared buffers returned by disk reads.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -13,15 +13,16 @@ use super::ChunkSlice;
 pub struct ReadBlock(ChunkSlice);
 
 impl ReadBlock {
-    /// A share of a part.
+    /// Returns a sub-slice without copying.
     ///
     /// # Panics
-    /// If the range goes past the end: that is our own mistake, never input.
+    /// If the range extends past the end. Callers must not pass unvalidated input.
     pub fn slice(&self, range: Range<usize>) -> Self {
         Self(self.0.slice(range))
     }
 
-    /// The same bytes for any shard; copied unless they lie in memory that shards share.
+    /// Converts to `Bytes`, which can be sent to another shard. Copies unless the memory is already
+    /// shareable.
     pub fn to_bytes(&self) -> Bytes {
         self.0.to_bytes()
     }

@@ -1,4 +1,4 @@
-//! Chunks, and the pool beneath them.
+//! Tests for chunks and the memory pool.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ fn pool(free_bytes_max: usize) -> Rc<Pool> {
 #[test]
 fn appending_goes_on_while_slices_are_held() {
     let chunk = Chunk::new(&pool(0), 10_000);
-    assert_eq!(chunk.capacity(), 16384, "the next size");
+    assert_eq!(chunk.capacity(), 16384, "rounded up to the next size class");
     assert!((chunk.as_bytes().as_ptr() as usize).is_multiple_of(BLOCK_BYTES));
     let mut slices = Vec::new();
     for round in 0..100u8 {
@@ -24,7 +24,7 @@ fn appending_goes_on_while_slices_are_held() {
         assert_eq!(slice.slice(10..20)[..], [*round; 10]);
     }
     assert_eq!(chunk.push(&[0; 6000]), Err(ChunkFull));
-    assert_eq!(chunk.len(), 11_000, "a refused append changes nothing");
+    assert_eq!(chunk.len(), 11_000, "a failed append changes nothing");
     assert_eq!(chunk.pad_to_block(), 1288);
     assert_eq!(chunk.len(), 12288);
     assert_eq!(chunk.pad_to_block(), 0);
@@ -81,7 +81,7 @@ fn what_is_released_is_kept_no_more_and_what_is_in_use_is_left_alone() {
     assert_eq!((pool.stats().used_bytes, pool.stats().free_bytes), (4096, 0));
     assert_eq!(used.as_bytes(), b"in use");
     drop(used);
-    assert_eq!(pool.stats().free_bytes, 4096, "what comes back is kept as before");
+    assert_eq!(pool.stats().free_bytes, 4096, "freed memory is still pooled after a release");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn memory_handed_out_to_fill_never_shows_what_the_allocator_left() {
 }
 
 #[test]
-#[should_panic(expected = "not appended to while it is")]
+#[should_panic(expected = "re-entrant append")]
 fn an_append_within_an_append_is_refused() {
     let chunk = Chunk::new(&pool(0), 4096);
     let again = chunk.clone();
@@ -111,14 +111,15 @@ fn an_append_that_panics_leaves_the_chunk_as_it_was() {
     assert_eq!(chunk.as_bytes(), b"before after");
 }
 
-/// Bytes that count up, from 0 at place 0. Copied and compared as a whole: Miri takes its time for each byte.
+/// Bytes whose value is their position modulo 256. Copied and compared in bulk because Miri is slow
+/// per byte.
 fn counted(places: Range<usize>) -> Vec<u8> {
     let all: Vec<u8> = (0..=255).collect();
     let first = places.start % 256;
     all.repeat(places.len() / 256 + 2)[first..first + places.len()].to_vec()
 }
 
-/// Receives a frame of `bytes` whose last but 10 bytes are to be kept.
+/// Receives a frame of `bytes` whose byte at offset 10 is block-aligned.
 fn received(pool: &Pool, bytes: usize) -> Bytes {
     let mut frame = pool.frame(bytes, 10);
     while frame.received() < bytes {
@@ -136,14 +137,14 @@ fn whole_blocks_of_a_frame_become_a_chunk_where_they_lie() {
     let frame = received(&pool, 20_010);
     assert_eq!(frame.len(), 20_010);
     assert!(frame == counted(0..20_010));
-    assert!(Chunk::shared(frame.slice(10..20_010)).is_none(), "no whole blocks");
-    assert!(Chunk::shared(frame.slice(11..4107)).is_none(), "not at a block");
-    assert!(Chunk::shared(frame.slice(10..10)).is_none(), "nothing");
+    assert!(Chunk::shared(frame.slice(10..20_010)).is_none(), "not whole blocks");
+    assert!(Chunk::shared(frame.slice(11..4107)).is_none(), "not block-aligned");
+    assert!(Chunk::shared(frame.slice(10..10)).is_none(), "empty");
     let mut chunk = Chunk::shared(frame.slice(10..16_394)).unwrap();
     assert_eq!(chunk.as_bytes().as_ptr(), frame[10..].as_ptr());
     assert_eq!((chunk.len(), chunk.capacity(), chunk.room()), (16_384, 16_384, 0));
     drop(frame);
-    // Others could still have a share of it.
+    // Other holders of the `Bytes` might still exist.
     assert!(chunk.unique().is_none() && !chunk.clear());
     assert_eq!(chunk.push(b"x"), Err(ChunkFull));
     assert_eq!(chunk.pad_to_block(), 0);
@@ -171,7 +172,7 @@ fn large_memory_is_used_again_for_any_size_wherever_it_was_given_back() {
     drop(chunks);
     let whole = received(&pool, 1_000_000);
     assert_eq!((pool.stats().used_bytes, pool.stats().fresh_count), (1 << 20, 4));
-    // Beyond the budget memory is lent, and not kept.
+    // Allocations beyond the budget succeed, but the memory is not kept afterwards.
     let more: Vec<_> = (0..3).map(|_| received(&pool, 1_000_000)).collect();
     assert_eq!(all_bytes(&pool), 4 << 20);
     drop((whole, more));
@@ -187,7 +188,7 @@ fn memory_is_used_again_while_more_is_in_use_than_planned() {
     }
     assert_eq!((pool.stats().fresh_count, pool.stats().recycled_count), (2, 9));
     drop(Chunk::new(&pool, 512 << 10));
-    assert_eq!(pool.stats().free_bytes, 64 << 10, "the reserve, and no more");
+    assert_eq!(pool.stats().free_bytes, 64 << 10, "only the reserve is kept");
 }
 
 #[test]
@@ -199,7 +200,7 @@ fn shreds_give_way_to_what_does_not_fit_them() {
     let large = Chunk::new(&pool, 256 << 10);
     assert_eq!((pool.stats().free_bytes, pool.stats().fresh_count), (256 << 10, 17));
     assert_eq!((large.capacity(), all_bytes(&pool)), (256 << 10, 1 << 20));
-    // Small memory counts with the rest.
+    // Small buffers count against the same budget.
     let small = Chunk::new(&pool, 4096);
     assert_eq!((small.capacity(), pool.stats().free_bytes), (4096, 192 << 10));
 }
@@ -222,7 +223,7 @@ fn no_two_pieces_share_a_byte() {
         } else if pool.stats().used_bytes
             < if (round / (rounds / 5)).is_multiple_of(2) { 3 << 20 } else { 12 << 20 }
         {
-            // Twice the budget is the region, beyond that the allocator helps.
+            // The region is twice the budget; beyond that the global allocator is used.
             let chunk = Chunk::new(&pool, 1 << (10 + below(10)));
             let mark = round.to_le_bytes().repeat(chunk.capacity() / 4);
             chunk.push(&mark).unwrap();

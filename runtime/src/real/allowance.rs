@@ -1,42 +1,44 @@
-//! What of its machine this process may use: CPUs and memory, as control groups limit them (cgroups v1 and v2).
+//! Detects the CPU and memory limits of this process (cgroups v1 and v2).
 //!
-//! Containers are limited so. The kernel shows such a process the whole machine all the same: a thread for each CPU it
-//! sees would be stopped for a part of every period, and memory taken by the machine's size would have it killed.
+//! A process in a container still sees all CPUs and memory of the host. With one thread per visible
+//! CPU it would be throttled in every period, and with memory sized for the host it would be
+//! OOM-killed.
 
 use std::path::{Path, PathBuf};
 
-/// Thousandths of a CPU that make one.
+/// Millicores per CPU.
 const WHOLE: u64 = 1000;
-/// What is taken for the machine's memory if the kernel does not say.
+/// Assumed host memory, in bytes, if /proc/meminfo cannot be read.
 const MEMORY_UNKNOWN: u64 = 4 << 30;
 
-/// The files of one control group, by name.
+/// Reads a file of one cgroup by name.
 type Files<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The CPUs and the memory that this process may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Allowance {
-    /// CPUs that its threads may run on.
+    /// Number of CPUs in the process's affinity mask.
     pub cpus: usize,
-    /// Thousandths of a CPU that all its threads may use together, where control groups set a limit.
+    /// The cgroup CPU quota for all threads together, in millicores, if one is set.
     pub cpu_quota: Option<u64>,
-    /// Bytes of memory: the machine's, or the smallest limit of the control groups that it is in.
+    /// Usable memory in bytes: the host's memory or the smallest enclosing cgroup limit, whichever
+    /// is less.
     pub memory_bytes: u64,
-    /// Whether that is less than the machine has.
+    /// Whether `memory_bytes` is less than the host's memory.
     pub is_memory_limited: bool,
 }
 
 impl Allowance {
-    /// Asks the kernel.
+    /// Reads the limits from /proc and the cgroup file system.
     pub fn of_this_process() -> Self {
         Self::read(super::shard::cpus().len(), |path| std::fs::read_to_string(path).ok())
     }
 
-    /// The same for `cpus` CPUs and the texts that `read` finds in the kernel's files.
+    /// Computes the limits for `cpus` CPUs, using `read` to read kernel files.
     fn read(cpus: usize, read: impl Fn(&Path) -> Option<String>) -> Self {
         let text = |path: &str| read(Path::new(path)).unwrap_or_default();
         let (own, mounts) = (text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
-        // Limits hold for all groups below them, so the smallest one counts.
+        // A limit applies to all descendant cgroups, so use the smallest one.
         let smallest = |controller, limit: fn(Files<'_>) -> Option<u64>| {
             let groups = groups(&own, &mounts, controller);
             groups.iter().filter_map(|group| limit(&|file| read(&group.join(file)))).min()
@@ -51,25 +53,25 @@ impl Allowance {
         }
     }
 
-    /// How many threads it can keep running all the time; 1 at the least.
+    /// Number of threads that can run continuously without being throttled; at least 1.
     pub fn whole_cpus(&self) -> usize {
         let quota = self.cpu_quota.map_or(self.cpus, |quota| (quota / WHOLE) as usize);
         quota.clamp(1, self.cpus)
     }
 
-    /// Whether a thread on each of its CPUs would be held back.
+    /// Whether running one thread per CPU would exceed the quota and be throttled.
     pub fn is_cpu_limited(&self) -> bool {
         self.cpu_quota.is_some_and(|quota| quota < self.cpus as u64 * WHOLE)
     }
 
-    /// Thousandths of a CPU that it may use beside the whole ones, or instead of one.
+    /// The fractional part of the CPU quota in millicores, or 0 if CPU is not limited.
     pub fn cpu_fraction(&self) -> u64 {
         self.cpu_quota.filter(|_| self.is_cpu_limited()).map_or(0, |quota| quota % WHOLE)
     }
 }
 
-/// The directories of the control groups that this process is in, its own first, as far as it sees them. `own` is
-/// /proc/self/cgroup, `mounts` is /proc/self/mountinfo.
+/// The visible cgroup directories of this process, from its own cgroup upwards. `own` is the
+/// content of /proc/self/cgroup and `mounts` that of /proc/self/mountinfo.
 fn groups(own: &str, mounts: &str, controller: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for line in own.lines() {
@@ -86,7 +88,8 @@ fn groups(own: &str, mounts: &str, controller: &str) -> Vec<PathBuf> {
             None
         };
         let Some((root, at)) = mount else { continue };
-        // A container may see only its own part of the tree, whose path the kernel still tells in full.
+        // A container may have only its own subtree mounted, while the kernel still reports the
+        // full path.
         let below = Path::new(path).strip_prefix(root).unwrap_or(Path::new(""));
         let own = Path::new(at).join(below);
         found.extend(own.ancestors().take_while(|it| it.starts_with(at)).map(Path::to_path_buf));
@@ -94,7 +97,7 @@ fn groups(own: &str, mounts: &str, controller: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Which part of a tree is mounted, and where, for the first mount whose type and options are right.
+/// Returns the root and mount point of the first mount whose type and options match.
 fn mount_of(mounts: &str, is_right: impl Fn(&str, &str) -> bool) -> Option<(&str, &str)> {
     mounts.lines().find_map(|line| {
         let (place, kind) = line.split_once(" - ")?;
@@ -106,7 +109,7 @@ fn mount_of(mounts: &str, is_right: impl Fn(&str, &str) -> bool) -> Option<(&str
     })
 }
 
-/// A group's limit in thousandths of a CPU. Version 1 says -1 for none, version 2 "max".
+/// A cgroup's CPU quota in millicores. No limit is written as -1 in v1 and "max" in v2.
 fn cpu_quota(file: Files<'_>) -> Option<u64> {
     let text = file("cpu.max").or_else(|| {
         Some(format!("{} {}", file("cpu.cfs_quota_us")?, file("cpu.cfs_period_us")?))
@@ -116,7 +119,7 @@ fn cpu_quota(file: Files<'_>) -> Option<u64> {
     quota.checked_mul(WHOLE)?.checked_div(period)
 }
 
-/// A group's limit in bytes. Version 1 says more than any machine has for none, version 2 "max".
+/// A cgroup's memory limit in bytes. No limit is written as a huge number in v1 and "max" in v2.
 fn memory_limit(file: Files<'_>) -> Option<u64> {
     file("memory.max").or_else(|| file("memory.limit_in_bytes"))?.trim().parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Threads on which work may block: names, syncs, whatever the caller brings.
+//! A thread pool for blocking work: file system metadata operations, syncs and arbitrary closures.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -10,12 +10,12 @@ use std::thread::JoinHandle;
 
 use super::shard::{Cpus, run_on};
 
-/// Threads per shard. They start when there is work for them.
+/// Maximum threads per shard. Threads are started on demand.
 const THREADS_MAX: usize = 4;
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// One shard's threads. They end, with all work done, when it is closed.
+/// One shard's blocking thread pool. Closing it finishes all queued work and joins the threads.
 pub(crate) struct Blocking {
     shared: Arc<Shared>,
     threads: RefCell<Vec<JoinHandle<()>>>,
@@ -36,13 +36,14 @@ struct Jobs {
 }
 
 impl Blocking {
-    /// Threads that may run on `cpus`: not on the one of the shard alone.
+    /// Creates a pool whose threads may run on any of `cpus`, instead of inheriting the shard's CPU
+    /// pinning.
     pub(super) fn new(cpus: Cpus) -> Self {
         Self { shared: Arc::default(), threads: RefCell::default(), cpus }
     }
 
-    /// Runs `work` on a thread and ends with its value, or its panic. The work runs to its end even
-    /// if this is dropped.
+    /// Runs `work` on a pool thread and returns its result or its panic. The work runs to
+    /// completion even if the future is dropped.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -69,7 +70,7 @@ impl Blocking {
         .await
     }
 
-    /// Starts work that nobody waits for.
+    /// Starts work in the background without waiting for its result.
     pub(super) fn start(&self, work: Work) {
         let mut jobs = lock(&self.shared.jobs);
         if jobs.closed {
@@ -89,8 +90,8 @@ impl Blocking {
             match spawned {
                 Ok(thread) => threads.push(thread),
                 Err(error) if threads.is_empty() => {
-                    // Slow beats never.
-                    tracing::warn!(%error, "no thread for blocking work; the shard does it");
+                    // Blocking the shard is better than never running the work.
+                    tracing::warn!(%error, "cannot start a blocking thread; running the work on the shard thread");
                     let work = lock(&self.shared.jobs).waiting.pop_front();
                     drop(threads);
                     work.into_iter().for_each(|work| work());
@@ -102,13 +103,13 @@ impl Blocking {
         self.shared.changed.notify_one();
     }
 
-    /// Waits until all work is done; what comes later is done by the caller.
+    /// Waits for all queued work. Work submitted afterwards runs on the caller's thread.
     pub(super) fn close(&self) {
         lock(&self.shared.jobs).closed = true;
         self.shared.changed.notify_all();
         for thread in self.threads.take() {
             if thread.join().is_err() {
-                tracing::error!("a thread for blocking work panicked");
+                tracing::error!("a blocking pool thread panicked");
             }
         }
     }
@@ -139,7 +140,7 @@ impl Shared {
     }
 }
 
-/// What became of work that somebody waits for.
+/// The result slot shared between a job and the future that awaits it.
 enum Outcome<T> {
     Awaited(Option<Waker>),
     Is(std::thread::Result<T>),

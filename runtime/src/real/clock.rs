@@ -1,5 +1,5 @@
-//! The machine's clocks.
-#![expect(unsafe_code, reason = "the kernel's random numbers have no safe face in std")]
+//! System clocks and kernel randomness.
+#![expect(unsafe_code, reason = "std has no safe wrapper for getrandom")]
 
 use std::io;
 use std::sync::OnceLock;
@@ -9,22 +9,22 @@ use crate::Nanos;
 
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
-/// Monotonic time since the process first asked; the same origin for all shards.
+/// Monotonic time since the first call in this process. All shards share the same origin.
 pub(crate) fn now() -> Nanos {
     let origin = *ORIGIN.get_or_init(Instant::now);
     Nanos::new(u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Milliseconds since 1970; may jump.
+/// Milliseconds since the Unix epoch. Not monotonic.
 pub(crate) fn wall_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Randomness of the kernel's that nobody can guess.
+/// Returns 32 cryptographically secure random bytes from the kernel.
 pub(crate) fn secret() -> io::Result<[u8; 32]> {
     let mut bytes = [0u8; 32];
-    // SAFETY: writes at most the bytes of `bytes`.
+    // SAFETY: the pointer and length describe `bytes`, which is valid for writes.
     let got = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) };
     if usize::try_from(got) == Ok(bytes.len()) {
         Ok(bytes)
@@ -33,10 +33,10 @@ pub(crate) fn secret() -> io::Result<[u8; 32]> {
     }
 }
 
-/// Eight bytes of the kernel's randomness.
+/// Returns 8 random bytes from the kernel, or a clock-based value if that fails.
 pub(crate) fn entropy() -> u64 {
     let mut bytes = [0u8; 8];
-    // SAFETY: writes at most the eight bytes of `bytes`.
+    // SAFETY: the pointer and length describe `bytes`, which is valid for writes.
     let got = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) };
     if got == 8 { u64::from_ne_bytes(bytes) } else { now().get() ^ wall_ms() as u64 }
 }

@@ -1,5 +1,4 @@
-//! Files and their names. Whatever may wait for a device in a system call does it on a blocking
-//! thread.
+//! File system operations. System calls that may wait for the device run on the blocking pool.
 #![expect(unsafe_code, reason = "statfs, flock, fcntl and fdatasync on raw descriptors")]
 
 mod file;
@@ -44,15 +43,15 @@ impl Disk {
     pub(crate) async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.blocking(path.to_owned(), sync_dir).await
     }
-    /// Asks for all syncs at once: the kernel merges flushes of a device that wait for it, so
-    /// hundreds of files take little longer than one. On threads of their own, for the ring would
-    /// hand each sync to a kernel thread, and to eight of them at most.
+    /// Issues all syncs concurrently. The kernel merges pending flushes of a device, so hundreds of
+    /// files take little longer than one. Uses dedicated threads, because io_uring would pass each
+    /// sync to a kernel worker and use at most eight of them.
     pub(crate) async fn sync_all<'a>(
         &self,
         files: impl Iterator<Item = &'a File>,
         dirs: Vec<PathBuf>,
     ) -> io::Result<()> {
-        // Descriptors of their own: the work may outlive the files if the caller goes away.
+        // Duplicate the descriptors: the work may outlive the files if the future is dropped.
         let files = files.map(File::duplicate).collect::<io::Result<Vec<OwnedFd>>>()?;
         self.world.run_blocking(move || sync_side_by_side(&files, &dirs)).await?
     }
@@ -61,7 +60,7 @@ impl Disk {
         self.blocking(path.to_owned(), |path| {
             let mut names = Vec::new();
             for entry in fs::read_dir(path)? {
-                // We only ever make names that are text; another's file is none of our business.
+                // Corelog only creates UTF-8 names, so skip all others.
                 if let Ok(name) = entry?.file_name().into_string() {
                     names.push(name);
                 }
@@ -128,7 +127,7 @@ impl Disk {
     pub(crate) async fn lock(&self, path: &Path) -> io::Result<fs::File> {
         self.blocking(path.to_owned(), |path| {
             let file = fs::File::options().create(true).truncate(false).write(true).open(path)?;
-            // SAFETY: a system call on a descriptor that `file` keeps open.
+            // SAFETY: `file` keeps the descriptor open for the duration of the call.
             if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
                 return Err(io::Error::last_os_error());
             }
@@ -137,7 +136,8 @@ impl Disk {
         .await
     }
 
-    /// Name operations may wait for the device for long: never on the shard's own thread.
+    /// Runs `work` on the blocking pool, since metadata operations can wait for the device for a
+    /// long time. Adds the path to any error.
     async fn blocking<T: Send + 'static>(
         &self,
         path: PathBuf,
@@ -150,7 +150,7 @@ impl Disk {
     }
 }
 
-/// Past the page cache where the file system can do that: tmpfs could not before Linux 6.6.
+/// Opens a file with O_DIRECT if the file system supports it (tmpfs did not before Linux 6.6).
 fn open(path: &Path, options: OpenOptions) -> io::Result<OwnedFd> {
     let mut open = fs::File::options();
     open.read(true).write(options.write).create(options.create && options.write).mode(0o644);
@@ -158,7 +158,7 @@ fn open(path: &Path, options: OpenOptions) -> io::Result<OwnedFd> {
         open.custom_flags(libc::O_DSYNC);
     }
     let file = open.open(path)?;
-    // SAFETY: system calls without pointers on a descriptor that `file` keeps open.
+    // SAFETY: the calls take no pointers, and `file` keeps the descriptor open.
     unsafe {
         let flags = libc::fcntl(file.as_raw_fd(), libc::F_GETFL);
         libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags | libc::O_DIRECT);
@@ -170,10 +170,10 @@ fn sync_dir(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }
 
-/// Syncs under way at once.
+/// Maximum number of concurrent syncs.
 const SYNC_WIDTH: usize = 32;
 
-/// Syncs files and directories on several threads; the first error counts.
+/// Syncs files and directories on several threads and returns the first error.
 fn sync_side_by_side(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
     let count = files.len() + dirs.len();
     let next = AtomicUsize::new(0);
@@ -196,7 +196,8 @@ fn sync_side_by_side(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
     std::thread::scope(|scope| {
         for _ in 1..count.min(SYNC_WIDTH) {
             let helper = std::thread::Builder::new().name("corelog-sync".into());
-            // Fewer threads are slower, not wrong: this one goes on until all is done.
+            // With fewer threads this is only slower: the current thread works until all syncs are
+            // done.
             if helper.spawn_scoped(scope, work).is_err() {
                 break;
             }
@@ -207,7 +208,7 @@ fn sync_side_by_side(files: &[OwnedFd], dirs: &[PathBuf]) -> io::Result<()> {
 }
 
 fn fdatasync(file: &OwnedFd) -> io::Result<()> {
-    // SAFETY: a system call on a descriptor that `file` keeps open.
+    // SAFETY: `file` keeps the descriptor open for the duration of the call.
     match unsafe { libc::fdatasync(file.as_raw_fd()) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -217,10 +218,10 @@ fn fdatasync(file: &OwnedFd) -> io::Result<()> {
 fn statfs(path: &Path) -> io::Result<libc::statfs> {
     let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
     let mut found = MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: `path` ends with a zero and `found` has room for the structure.
+    // SAFETY: `path` is NUL-terminated and `stats` is valid for writing one `statfs`.
     if unsafe { libc::statfs(path.as_ptr(), found.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the call succeeded, so it filled the structure.
+    // SAFETY: the call succeeded, so it initialized the struct.
     Ok(unsafe { found.assume_init() })
 }

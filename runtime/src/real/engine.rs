@@ -1,10 +1,10 @@
-//! The loop of a shard: run who is ready, visit the kernel, again.
+//! A shard's event loop: run the ready tasks, poll for I/O, repeat.
 //!
 //! ```text
-//!   ┌─▶ tasks ready at the round's start run, each once
-//!   │   the kernel is visited: at most one system call (two by epoll), which submits what they
-//!   │     asked for, takes what has completed, and sleeps if nobody is ready (until the next timer)
-//!   └── completions, timers and other threads make tasks ready
+//!   ┌─▶ each task that was ready at the start of the round runs once
+//!   │   I/O is polled: at most one system call (two with epoll) submits new operations, reaps
+//!   │     completions, and sleeps until the next timer if no task is ready
+//!   └── completions, timers and other threads wake tasks
 //! ```
 
 use std::cell::{Cell, RefCell};
@@ -21,38 +21,39 @@ use super::{World, clock};
 use crate::lag::LagHistogram;
 use crate::{Nanos, TaskClass};
 
-/// A round is cut short after this long, so that events wait no longer for tasks that are many.
+/// Maximum duration of a round. Bounds the I/O latency when many tasks are ready.
 const ROUND_MAX: Duration = Duration::from_micros(500);
-/// While tasks are ready the kernel is entered no more often than this: one thing leads to another,
-/// and what they all ask for is submitted at once.
+/// Minimum interval between system calls while tasks are ready. Tasks often wake other tasks, so
+/// this batches their submissions.
 const ENTER_EVERY: Duration = Duration::from_micros(50);
-/// How many tasks run between two looks at the clock.
+/// Number of tasks run between two clock reads.
 const LOOK_EVERY: usize = 8;
-/// A task that has run this long lets others run if it asks.
+/// `should_yield` returns true once this much time has passed since the last I/O poll.
 const TURN_AFTER: Duration = Duration::from_micros(200);
-/// However busy the others are, one of those who give way goes on after this long.
+/// Even on a busy shard, one task waiting in `yield_until_idle` resumes after this long.
 const GIVE_WAY_MAX: Duration = Duration::from_micros(300);
-/// While others are busy, background tasks get one part in this many of the time they take.
+/// On a busy shard, background tasks get 1/`BACKGROUND_SHARE` of the time that serving tasks use.
 const BACKGROUND_SHARE: i64 = 9;
-/// What background tasks may save up, and owe, in nanoseconds.
+/// Bounds on the time credit and debt of background tasks, in nanoseconds.
 const CREDIT_MAX: i64 = 5_000_000;
 const DEBT_MAX: i64 = 50_000_000;
 
-/// What the loop keeps between rounds.
+/// Event loop state that persists between rounds.
 #[derive(Default)]
 pub(crate) struct Rounds {
-    /// Who comes back after the kernel was visited.
+    /// Tasks to wake after the next I/O poll.
     turns: RefCell<Vec<Waker>>,
-    /// Who gives way, in line, and when one of them last went on.
+    /// Queue of tasks that yielded until the shard is idle, and when one was last resumed.
     giving_way: RefCell<VecDeque<Waker>>,
     went_on: Cell<Nanos>,
-    /// When the kernel was last asked for events: since then they may have waited.
+    /// Time of the last I/O poll. Events may have been waiting since then.
     visited: Cell<Nanos>,
-    /// When the round began.
+    /// Start time of the current round.
     begun: Cell<Nanos>,
-    /// Nanoseconds that background tasks may take from the others; negative if they took too many.
+    /// Nanoseconds that background tasks may run while the shard is busy; negative after an
+    /// overrun.
     credit: Cell<i64>,
-    /// Tasks that other threads woke.
+    /// Tasks woken by other threads.
     called: RefCell<Vec<TaskId>>,
     pub(super) lag: Lag,
 }
@@ -63,7 +64,7 @@ impl Rounds {
     }
 }
 
-/// Runs `main` and the shard's other tasks until `main` ends. The others are then dropped.
+/// Runs the event loop until `main` completes, then drops all other tasks.
 pub(super) fn run<F: Future>(world: &World, main: F) -> F::Output {
     let _entered = Entered::new(world);
     let mut main = pin!(main);
@@ -78,8 +79,8 @@ pub(super) fn run<F: Future>(world: &World, main: F) -> F::Output {
     }
 }
 
-/// Makes this the engine of its thread; at the end, in whichever way it comes, drops the tasks and
-/// waits until neither the kernel nor another thread uses anything of theirs.
+/// Guard that makes this runtime the thread's current one. On drop, including by a panic, it drops
+/// all tasks and waits until neither the kernel nor another thread uses their resources.
 struct Entered<'a> {
     world: &'a World,
     before: Option<Rc<Tasks>>,
@@ -102,7 +103,7 @@ impl Drop for Entered<'_> {
 }
 
 impl World {
-    /// Runs those who are ready now; returns what `main` returns.
+    /// Runs the tasks that are ready now. Returns the output of `main` if it completes.
     fn round<T>(&self, mut main: Pin<&mut dyn Future<Output = T>>) -> Option<T> {
         let inner = &*self.0;
         let (tasks, rounds) = (&inner.tasks, &inner.rounds);
@@ -130,7 +131,7 @@ impl World {
         None
     }
 
-    /// Runs a background task if nobody else wants to run, or if it is their turn.
+    /// Runs one background task if no serving task was ready or background tasks have credit.
     fn background_round(&self, quiet: bool) {
         let (tasks, rounds) = (&self.0.tasks, &self.0.rounds);
         let begun = clock::now();
@@ -149,7 +150,7 @@ impl World {
         }
     }
 
-    /// Visits the kernel, and makes those ready whom it, the clock or another thread tells to be.
+    /// Polls for I/O and wakes tasks for completions, expired timers and cross-thread wake-ups.
     fn visit(&self) {
         let inner = &*self.0;
         let rounds = &inner.rounds;
@@ -182,7 +183,8 @@ impl World {
         rounds.begun.set(now);
     }
 
-    /// Lets the first of those who give way go on, if nobody else is ready or it is time.
+    /// Resumes the first task that yielded until idle, if the shard is idle or `IDLE_YIELD_MAX` has
+    /// passed.
     fn end_giving_way(&self, now: Nanos) {
         let rounds = &self.0.rounds;
         let may = |_: &mut Waker| {
@@ -196,7 +198,7 @@ impl World {
         }
     }
 
-    /// How long there is nothing to do but to wait.
+    /// How long the loop may sleep.
     fn wait(&self, now: Nanos) -> Wait {
         let inner = &*self.0;
         let ready = inner.tasks.ready(TaskClass::Serve) + inner.tasks.ready(TaskClass::Background);
@@ -211,7 +213,7 @@ impl World {
         }
     }
 
-    /// Looks for events without sleeping, for as long as the configuration says; true if one came.
+    /// Busy-polls for events for up to the configured spin time. Returns true if an event arrived.
     fn spin(&self, wait: Wait, begun: Nanos) -> bool {
         let most = match wait {
             Wait::AtMost(time) => time.min(self.0.spin),
@@ -238,19 +240,19 @@ impl World {
         }
     }
 
-    /// Comes back as [`crate::World::give_way`] says.
+    /// Wakes the task as described for [`crate::World::give_way`].
     pub(super) fn wake_in_a_lull(&self, waker: &Waker) {
         self.0.rounds.giving_way.borrow_mut().push_back(waker.clone());
     }
 
-    /// Comes back when the kernel has been visited and everybody who was ready has run.
+    /// Wakes the task after the ready tasks have run and I/O has been polled.
     pub(super) fn wake_after_visit(&self, waker: &Waker) {
         self.0.rounds.turns.borrow_mut().push(waker.clone());
     }
 }
 
-/// How long events have to wait for the shard: the longest wait of every few milliseconds in which
-/// it did anything. A shard that sleeps measures nothing.
+/// Tracks event loop lag as the longest wait in each window of a few milliseconds. Nothing is
+/// recorded while the shard sleeps.
 #[derive(Default)]
 pub(crate) struct Lag {
     pub(super) all: LagHistogram,

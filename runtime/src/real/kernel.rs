@@ -1,17 +1,17 @@
-//! What a shard has asked of the kernel, and the one place where it asks.
+//! The I/O driver: submits a shard's operations to the kernel and dispatches their completions.
 //!
-//! There are two ways to ask, and nothing outside this module knows which one it is:
+//! It has two backends, and the choice is invisible outside this module:
 //!
 //! ```text
-//!              io_uring (uring.rs)             epoll (epoll.rs), where io_uring is forbidden
-//!   sockets    polls in the ring               one set that has all of them
-//!   files      operations in the ring          Linux AIO, and threads for what would wait (files.rs)
-//!   a visit    one system call                 one, and another if there is something to submit
+//!              io_uring (uring.rs)             epoll (epoll.rs), if io_uring is unavailable
+//!   sockets    poll requests in the ring       one epoll set for all sockets
+//!   files      operations in the ring          Linux AIO, or threads if it would block (files.rs)
+//!   one poll   one system call                 one, plus one if there is something to submit
 //! ```
 //!
-//! Whatever the kernel uses on behalf of an operation (the memory, the open file) belongs to the
-//! operation's *slot* from before it is submitted until its last completion has come, whatever
-//! happens to the future that waits for it.
+//! Everything the kernel uses for an operation (buffers, the file descriptor) is owned by the
+//! operation's *slot* from before submission until its last completion, even if the future that
+//! awaits it is dropped.
 
 mod aio;
 mod epoll;
@@ -48,11 +48,11 @@ use uring::Uring;
 pub(crate) struct Kernel {
     backend: Backend,
     slots: RefCell<Slots>,
-    /// Completions that the kernel has told and nobody has handled yet.
+    /// Completions that were reaped but not yet dispatched.
     reaped: RefCell<Vec<Completion>>,
-    /// The event that other threads raise is polled.
+    /// Whether the eventfd for cross-thread wake-ups is being polled.
     hears_calls: Cell<bool>,
-    /// Why it is not io_uring, unless somebody wanted it so.
+    /// Why io_uring could not be used, if epoll is a fallback and was not requested.
     pub(super) unfit: Option<MachineUnfit>,
 }
 
@@ -64,27 +64,27 @@ enum Backend {
 #[derive(Clone, Copy)]
 struct Completion {
     slot: u64,
-    /// What the operation returned, or the events that a poll tells; a negative number is an error.
+    /// The operation's result, or a poll's event mask. A negative value is an errno.
     result: i32,
     more: bool,
 }
 
-/// What comes under this number concerns no slot.
+/// Slot number for completions that belong to no slot and are ignored.
 const NOBODY: u64 = u64::MAX;
 
-/// How long entering the kernel may last.
+/// How long a call into the kernel may block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wait {
-    /// Submit, and take what is there.
+    /// Submit and reap without blocking.
     No,
-    /// Until something completes.
+    /// Block until an operation completes.
     Event,
-    /// Or until the time is up.
+    /// Block until an operation completes or the timeout expires.
     AtMost(Duration),
 }
 
 impl Kernel {
-    /// Asks as it is told to; by io_uring where that is allowed, if it is told nothing.
+    /// Creates the requested backend. By default, uses io_uring and falls back to epoll.
     pub(super) fn new(
         asked: Option<Io>,
         setup: Setup,
@@ -116,7 +116,7 @@ impl Kernel {
         }
     }
 
-    /// Submits what is queued and takes what has completed.
+    /// Submits queued operations and reaps completions.
     pub(super) fn enter(&self, wait: Wait) {
         match &self.backend {
             Backend::Uring(ring) => ring.enter(wait),
@@ -125,7 +125,7 @@ impl Kernel {
         self.reap();
     }
 
-    /// Takes what has completed, as far as that can be told without a system call.
+    /// Reaps the completions that are available without a system call.
     pub(super) fn reap(&self) {
         let mut reaped = self.reaped.borrow_mut();
         match &self.backend {
@@ -134,7 +134,7 @@ impl Kernel {
         }
     }
 
-    /// Whether there is anything to take, for somebody who asks again and again.
+    /// Whether any completion is available. Used for busy polling.
     pub(super) fn has_events(&self) -> bool {
         match &self.backend {
             Backend::Uring(ring) => ring.has_events(),
@@ -147,8 +147,8 @@ impl Kernel {
         }
     }
 
-    /// Whether there are completions that nobody was told of: a full queue is submitted at once, by
-    /// the way, and threads end when they like.
+    /// Whether undispatched completions exist. They can appear between polls, because a full
+    /// submission queue is submitted immediately and threads finish at any time.
     pub(super) fn has_reaped(&self) -> bool {
         let elsewhere = match &self.backend {
             Backend::Uring(_) => false,
@@ -157,13 +157,13 @@ impl Kernel {
         elsewhere || !self.reaped.borrow().is_empty()
     }
 
-    /// Tells everybody whose operation has completed.
+    /// Wakes the waiters of all reaped completions.
     pub(super) fn dispatch(&self) {
         let mut reaped = self.reaped.take();
         for completion in reaped.drain(..) {
             self.complete(completion);
         }
-        // Keeps the memory, unless a drop in there has reaped more.
+        // Reuse the allocation, unless a destructor reaped more completions in the meantime.
         if self.reaped.borrow().is_empty() {
             self.reaped.replace(reaped);
         }
@@ -215,7 +215,7 @@ impl Kernel {
         self.slots.borrow_mut().insert(slot)
     }
 
-    /// Starts to read whole blocks at `position` into the unpublished memory of a chunk.
+    /// Starts reading whole blocks at `position` into the unpublished part of a chunk.
     pub(super) fn read(
         self: &Rc<Self>,
         file: &Rc<Descriptor>,
@@ -224,14 +224,14 @@ impl Kernel {
         position: u64,
     ) -> Transfer {
         assert!(chunk.len() <= range.start && range.end <= chunk.capacity(), "unpublished memory");
-        // The kernel writes between `len` and `capacity`, where nobody looks: the reader alone has
-        // the chunk, and publishes what was read afterwards.
+        // The kernel writes between `len` and `capacity`, which no other code accesses: the reader
+        // has the only reference and publishes the bytes afterwards.
         let memory = chunk.base().wrapping_add(range.start);
         let operation = Operation::new(What::Read, file, memory, range.len(), position);
         self.transfer(operation, file, Memory::One { _chunk: chunk.clone() })
     }
 
-    /// Starts to write published bytes of a chunk.
+    /// Starts writing published bytes of a chunk.
     pub(super) fn write(
         self: &Rc<Self>,
         file: &Rc<Descriptor>,
@@ -245,7 +245,8 @@ impl Kernel {
         self.transfer(operation, file, Memory::One { _chunk: chunk.clone() })
     }
 
-    /// Starts to write published bytes of chunks one behind the other; completes when they are on disk.
+    /// Starts a vectored write of published bytes of several chunks. It completes when they are
+    /// durable.
     pub(super) fn write_durable(
         self: &Rc<Self>,
         file: &Rc<Descriptor>,
@@ -263,7 +264,8 @@ impl Kernel {
         self.transfer(operation, file, Memory::Many { _parts: parts, _list: list })
     }
 
-    /// `operation` refers to nothing but `file` and `memory`, which the slot holds until it is over.
+    /// Submits `operation`. It must refer only to `file` and `memory`, which its slot keeps alive
+    /// until completion.
     fn transfer(
         self: &Rc<Self>,
         operation: Operation,
@@ -279,16 +281,16 @@ impl Kernel {
         Transfer::new(self, slot)
     }
 
-    /// Has the kernel tell when a file is ready.
+    /// Registers `source` for readiness notifications.
     pub(super) fn poll(&self, source: &Rc<Source>, way: Way) {
         match &self.backend {
-            // Again and again for reading, once for writing.
+            // Multishot for reading, one-shot for writing.
             Backend::Uring(ring) => {
                 let slot = self.insert(Slot::Poll(source.clone(), way));
                 source.polled(way, slot);
                 self.push(ring, &uring::poll(source.raw(), way, slot));
             }
-            // Both ways with one system call, for good.
+            // One permanent registration covers both directions.
             Backend::Epoll(epoll) => {
                 let slot = self.insert(Slot::Watch { source: source.clone(), ends: false });
                 source.polled(Way::In, slot);
@@ -298,7 +300,7 @@ impl Kernel {
         }
     }
 
-    /// Has the kernel end the sleep whenever `event` is raised.
+    /// Polls the eventfd `event`, so that signalling it wakes the event loop.
     pub(super) fn poll_calls(&self, event: &impl AsRawFd) {
         if self.hears_calls.replace(true) {
             return;
@@ -311,21 +313,22 @@ impl Kernel {
         }
     }
 
-    /// Has a file be told of under a slot's number. One that cannot be watched is tried again.
+    /// Adds a descriptor to the epoll set under a slot number. On failure the poll is cancelled, so
+    /// that it is retried.
     fn watch(&self, epoll: &Epoll, file: RawFd, events: u32, slot: u32) {
         if let Err(error) = epoll.watch(file, events, slot.into()) {
-            tracing::debug!(%error, "a socket is not watched");
+            tracing::debug!(%error, "cannot add a socket to the epoll set; will retry");
             self.cancel(slot);
         }
     }
 
-    /// Ends a poll; its last completion comes with the next round.
+    /// Cancels a poll. Its final completion arrives in the next round.
     pub(super) fn cancel(&self, slot: u32) {
         match &self.backend {
             Backend::Uring(ring) => self.push(ring, &uring::cancel(slot)),
             Backend::Epoll(epoll) => {
                 let Some(file) = self.slots.borrow_mut().end_watch(slot) else { return };
-                // Nothing is told of it after this.
+                // No more events are reported for the descriptor after this.
                 epoll.forget(file);
                 let last = Completion { slot: slot.into(), result: -libc::ECANCELED, more: false };
                 self.reaped.borrow_mut().push(last);
@@ -340,15 +343,15 @@ impl Kernel {
         }
     }
 
-    /// Has cancellations take effect now, and lets go of what they ended.
+    /// Processes pending cancellations now and releases their resources.
     pub(super) fn enter_for_cancelled(&self) {
-        // The first submits them, the second takes what they completed.
+        // The first call submits the cancellations; the second reaps their completions.
         self.enter(Wait::No);
         self.enter(Wait::No);
         self.dispatch();
     }
 
-    /// Waits until the kernel uses nothing of ours any more.
+    /// Cancels all polls and waits until no operation is in flight.
     pub(super) fn settle(&self) {
         let polls = self.slots.borrow().polls();
         polls.into_iter().for_each(|slot| self.cancel(slot));

@@ -1,4 +1,4 @@
-//! What this machine allows a shard: io_uring, locked memory, open files.
+//! Host capabilities and process limits: io_uring availability, locked memory and open files.
 #![expect(unsafe_code, reason = "resource limits and process flags")]
 
 use std::fmt;
@@ -6,25 +6,25 @@ use std::fs;
 use std::io;
 use std::sync::Once;
 
-/// Locked memory of a shard's ring, rounded up.
+/// Locked memory needed for one shard's ring, rounded up.
 const RING_BYTES: usize = 192 << 10;
 
-/// Why a shard cannot use io_uring here: one clear line.
+/// The reason why io_uring cannot be used on this host.
 #[derive(Debug)]
 pub(crate) enum MachineUnfit {
-    /// The kernel has none, or it is forbidden to this process.
+    /// The kernel has no io_uring, or this process may not use it.
     NoIoUring { error: io::Error, cause: &'static str },
-    /// io_uring lacks what we use.
+    /// The kernel's io_uring lacks required features.
     OldKernel,
-    /// Too little memory may be locked: Linux 6.13 and later count rings as such.
+    /// The locked memory limit is too low. Linux 6.13 and later count rings against it.
     MemoryLock {
-        /// What the limit allows this user, in bytes.
+        /// The user's limit, in bytes.
         allowed_bytes: u64,
     },
 }
 
 impl MachineUnfit {
-    /// What an error says that came of setting a ring up, or of using it.
+    /// Classifies an error from setting up or using a ring.
     pub(super) fn of(error: io::Error) -> Self {
         if error.raw_os_error() == Some(libc::ENOMEM) {
             return Self::MemoryLock { allowed_bytes: limit_of(libc::RLIMIT_MEMLOCK).rlim_cur };
@@ -35,32 +35,32 @@ impl MachineUnfit {
         Self::NoIoUring { error, cause }
     }
 
-    /// Warns that a shard runs without io_uring, once for the whole process.
+    /// Logs the fallback to epoll, once per process.
     pub(super) fn warn(&self) {
         static TOLD: Once = Once::new();
         TOLD.call_once(|| {
-            tracing::warn!("{self}. I/O goes by epoll instead, which costs more CPU");
+            tracing::warn!("{self}. Falling back to epoll, which uses more CPU");
         });
     }
 }
 
-/// What most likely keeps this process from using io_uring: the kernel's setting, the process's
-/// filter of system calls, or the kernel itself.
+/// The most likely reason why io_uring is unavailable: a sysctl, a seccomp filter or missing kernel
+/// support.
 fn likely_cause(error: &io::Error, disabled: &str, status: &str) -> &'static str {
     let is_filtered = status.lines().any(|line| {
         let mode = line.strip_prefix("Seccomp:").map(str::trim);
         mode == Some("2")
     });
     match disabled.trim() {
-        "1" | "2" => "the kernel's setting kernel.io_uring_disabled forbids it: sysctl 0 allows it",
+        "1" | "2" => "it is disabled by the sysctl kernel.io_uring_disabled; set that to 0",
         _ if is_filtered => {
-            "a seccomp profile forbids it, as the default ones of Docker, containerd and Podman \
-             do: deploy/seccomp/corelog.json allows it"
+            "it is blocked by a seccomp profile (the default in Docker, containerd and Podman); \
+             use deploy/seccomp/corelog.json"
         }
         _ if error.raw_os_error() == Some(libc::ENOSYS) => {
-            "this kernel has none: Linux 5.15 or newer is needed"
+            "the kernel does not support it: Linux 5.15 or newer is needed"
         }
-        _ => "something on this machine forbids it",
+        _ => "something on this host blocks it",
     }
 }
 
@@ -75,8 +75,8 @@ impl fmt::Display for MachineUnfit {
             }
             Self::MemoryLock { allowed_bytes } => write!(
                 f,
-                "the memory lock limit is {allowed_bytes} bytes: {} KiB per shard are needed for \
-                 all processes of this user together (ulimit -l, LimitMEMLOCK= in systemd, \
+                "the memory lock limit is {allowed_bytes} bytes: io_uring needs {} KiB per shard, summed over \
+                 all processes of this user (ulimit -l, LimitMEMLOCK= in systemd, \
                  --ulimit memlock= in containers)",
                 RING_BYTES >> 10
             ),
@@ -90,67 +90,71 @@ impl From<MachineUnfit> for io::Error {
     }
 }
 
-/// Asks the kernel for small pages only. A huge page is found by moving other pages together, in
-/// the middle of whatever touched it first: on a machine whose memory the page cache has filled that
-/// is several times what 512 faults cost, and all at once.
+/// Disables transparent huge pages. Allocating one may compact memory synchronously on first
+/// access; when the page cache has filled memory, that single stall costs several times as much as
+/// 512 page faults.
 pub(crate) fn refuse_huge_pages() {
-    // SAFETY: a flag of this process; no memory is passed.
+    // SAFETY: the call only sets a process flag and takes no pointers.
     if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } != 0 {
-        tracing::debug!(error = %io::Error::last_os_error(), "huge pages stay allowed");
+        tracing::debug!(error = %io::Error::last_os_error(), "cannot disable transparent huge pages");
     }
 }
 
-/// Keeps keys, passwords and records out of core dumps. Programs that collect dumps through a pipe may ignore the limit, but they
-/// get no memory that the filter leaves out. An operator can raise both for a running process.
+/// Keeps keys, passwords and records out of core dumps. Collectors that receive dumps through a
+/// pipe may ignore the size limit, so the coredump filter is cleared too. An operator can raise
+/// both for a running process.
 pub(crate) fn refuse_core_dumps() {
     let none = libc::rlimit { rlim_cur: 0, ..limit_of(libc::RLIMIT_CORE) };
-    // SAFETY: the call reads one `rlimit`. A soft limit can always be lowered.
+    // SAFETY: the pointer refers to a valid `rlimit`. (Lowering a soft limit cannot fail.)
     unsafe { libc::setrlimit(libc::RLIMIT_CORE, &raw const none) };
     if let Err(error) = fs::write("/proc/self/coredump_filter", "0") {
-        tracing::debug!(%error, "core dumps are not filtered");
+        tracing::debug!(%error, "cannot set the core dump filter");
     }
 }
 
-/// Raises the soft limit of locked memory, which a ring needs, to the hard one.
+/// Raises the soft limit on locked memory, which io_uring needs, to the hard limit.
 pub(crate) fn raise_locked_memory() {
     let limit = limit_of(libc::RLIMIT_MEMLOCK);
     if limit.rlim_cur < limit.rlim_max {
         let raised = libc::rlimit { rlim_cur: limit.rlim_max, ..limit };
-        // SAFETY: the call reads one `rlimit`. If it fails, what is allowed may still do.
+        // SAFETY: the pointer refers to a valid `rlimit`. (Failure is ignored; the current limit
+        // may suffice.)
         unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const raised) };
     }
 }
 
 fn limit_of(resource: libc::__rlimit_resource_t) -> libc::rlimit {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the call writes one `rlimit` to the pointer it is given; it cannot fail for a resource
-    // that exists.
+    // SAFETY: `limit` is valid for writing one `rlimit`. (The call cannot fail for a valid
+    // resource.)
     unsafe { libc::getrlimit(resource, &raw mut limit) };
     limit
 }
 
-/// Lets this process have as many open files as the machine allows it, up to 65,536, and says how
-/// many that are.
+/// Raises the soft limit on open files to the hard limit, but at most to 65,536, and returns the
+/// resulting limit.
 pub fn raise_open_files() -> usize {
     const WANTED: libc::rlim_t = 65_536;
     let limit = limit_of(libc::RLIMIT_NOFILE);
     let wanted = limit.rlim_max.min(WANTED).max(limit.rlim_cur);
     let raised = libc::rlimit { rlim_cur: wanted, ..limit };
-    // SAFETY: the call reads one `rlimit`.
+    // SAFETY: the pointer refers to a valid `rlimit`.
     let taken = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) } == 0;
     let now = if taken { raised.rlim_cur } else { limit.rlim_cur };
     grow_descriptor_table(now.min(WANTED));
     usize::try_from(now).unwrap_or(usize::MAX)
 }
 
-/// The kernel doubles a process's table of descriptors when it is full, and with several threads waits for a grace period of RCU
-/// each time: milliseconds in which the shard that accepts a connection serves nobody. So it gets its whole size at once.
+/// Grows the file descriptor table to its full size up front. The kernel doubles the table when it
+/// is full, and in a multithreaded process waits for an RCU grace period each time, which stalls
+/// the accepting shard for milliseconds.
 fn grow_descriptor_table(count: libc::rlim_t) {
     let last = libc::c_int::try_from(count.saturating_sub(1)).unwrap_or(0);
-    // SAFETY: the call takes numbers only, and makes a descriptor that nobody else has.
+    // SAFETY: the call takes no pointers and creates a new descriptor without affecting existing
+    // ones.
     let copy = unsafe { libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, last) };
     if copy >= 0 {
-        // SAFETY: it was made just now.
+        // SAFETY: `copy` was just created and has no other owner.
         unsafe { libc::close(copy) };
     }
 }

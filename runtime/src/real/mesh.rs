@@ -1,7 +1,8 @@
-//! The mesh over rings of one sender and one receiver each.
+//! Cross-shard channels built on single-producer single-consumer rings.
 //!
-//! A message costs its place in the ring and a look at a flag. The first one after the receiver has
-//! looked raises the flag and wakes the receiving task; those that follow find it raised.
+//! Sending costs one ring push and one flag check. The first message after the receiver last
+//! drained its rings sets the flag and wakes the receiving task; later messages find the flag
+//! already set.
 
 mod bell;
 
@@ -21,7 +22,7 @@ use crate::mesh::{Inbox, MeshFull, RING_COUNT};
 use crate::sync::Notify;
 use crate::{ShardId, TaskClass};
 
-/// Messages taken from one ring before other tasks get their turn.
+/// Maximum messages taken from one ring before yielding to other tasks.
 const BATCH_MAX: usize = 512;
 
 pub(crate) struct Builder<M: Send>(Arc<Common<M>>);
@@ -32,12 +33,13 @@ impl<M: Send> Clone for Builder<M> {
     }
 }
 
-/// What all shards see.
+/// State shared by all shards.
 struct Common<M: Send> {
     seats: Mutex<Vec<Option<Seat<M>>>>,
-    /// One per shard.
+    /// One notifier per shard.
     bells: Vec<Bell>,
-    /// Raised by a sender whose ring is full, one per ring: by sender, then by receiver.
+    /// One flag per ring, set by the sender when the ring is full. Indexed by sender, then
+    /// receiver.
     short_of_room: Vec<AtomicBool>,
     arrived: Mutex<Arrived>,
 }
@@ -48,7 +50,7 @@ struct Arrived {
     waiting: Vec<Waker>,
 }
 
-/// One shard's ends of all rings; `None` where it would meet itself.
+/// One shard's ends of all rings. The entries for the shard itself are `None`.
 struct Seat<M: Send> {
     senders: Vec<Option<Producer<M>>>,
     receivers: Vec<Option<Consumer<M>>>,
@@ -102,7 +104,7 @@ impl<M: Send> Common<M> {
         &self.short_of_room[from.index() * self.bells.len() + to.index()]
     }
 
-    /// Ends when every shard's carrier can be woken.
+    /// Waits until every shard has registered the waker of its channel task.
     async fn everybody(&self) {
         poll_fn(|context| {
             let mut arrived = lock(&self.arrived);
@@ -142,10 +144,10 @@ struct Carrier<M: Send> {
     drained: Notify,
 }
 
-/// The way to one other shard.
+/// The sending side of the channel to one other shard.
 struct Peer<M: Send> {
     ring: RefCell<Producer<M>>,
-    /// What found the ring full; later messages must not overtake it.
+    /// Messages that did not fit into the ring. Later messages queue behind them to preserve order.
     overflow: RefCell<VecDeque<M>>,
 }
 
@@ -154,8 +156,8 @@ impl<M: Send> Peer<M> {
         Self { ring: RefCell::new(ring), overflow: RefCell::default() }
     }
 
-    /// Moves what waits into the ring, as far as there is room; true if anything moved. What is left
-    /// is announced with `short`, so that the receiver tells when it has made room.
+    /// Moves overflow messages into the ring while they fit, and returns whether any moved. If some
+    /// remain, sets `is_full` so that the receiver wakes this shard after draining the ring.
     fn refill(&self, short: &AtomicBool) -> bool {
         let (mut ring, mut overflow) = (self.ring.borrow_mut(), self.overflow.borrow_mut());
         let before = overflow.len();
@@ -163,7 +165,7 @@ impl<M: Send> Peer<M> {
         while let Some(message) = overflow.pop_front() {
             let Err(PushError::Full(message)) = ring.push(message) else { continue };
             if ring.is_abandoned() {
-                // The other shard has ended: nothing waits for it any more.
+                // The receiving shard has exited, so drop its messages.
                 overflow.clear();
                 break;
             }
@@ -171,7 +173,8 @@ impl<M: Send> Peer<M> {
             if announced {
                 break;
             }
-            // Once more: the receiver may have made room before it could see this.
+            // Set the flag and retry once: the receiver may have drained the ring before it could
+            // see the flag.
             short.store(true, Ordering::Relaxed);
             fence(Ordering::SeqCst);
             announced = true;
@@ -180,7 +183,7 @@ impl<M: Send> Peer<M> {
     }
 }
 
-/// A shard's ends of the rings to it. When they go, whoever waits for room in them is told.
+/// The receiving ends of a shard's rings. Dropping them wakes senders that wait for ring capacity.
 struct Receivers<M: Send> {
     rings: Vec<Option<Consumer<M>>>,
     common: Arc<Common<M>>,
@@ -194,7 +197,7 @@ impl<M: Send> Drop for Receivers<M> {
 }
 
 impl<M: Send + 'static> Carrier<M> {
-    /// Takes what arrives for this shard, and sends on what found no room.
+    /// The channel task: receives messages for this shard and flushes its overflow queues.
     async fn carry(self: Rc<Self>, mut receivers: Receivers<M>) {
         poll_fn(|context| {
             self.common.arrive(self.shard, context.waker());
@@ -208,7 +211,7 @@ impl<M: Send + 'static> Carrier<M> {
         .await;
     }
 
-    /// Moves what has arrived to the inbox; true if there may be more.
+    /// Moves received messages to the inbox. Returns true if more may be pending.
     fn take(&self, receivers: &mut [Option<Consumer<M>>]) -> bool {
         let (mut any, mut more) = (false, false);
         for (from, ring) in ShardId::all(receivers.len()).zip(receivers) {
@@ -274,7 +277,8 @@ impl<M: Send + 'static> Mesh<M> {
             return Err(MeshFull(message));
         }
         overflow.push_back(message);
-        // The ring may have been emptied just before: then nobody would tell of room.
+        // Wake this shard's channel task: the receiver may have just drained the ring, and would
+        // then send no wake-up.
         self.0.common.bells[self.0.shard.index()].ring();
         Ok(())
     }

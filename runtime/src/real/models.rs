@@ -1,10 +1,9 @@
-//! The two ways in which threads wake each other, tried with every order of events that the memory model
-//! allows.
+//! Loom model checks of the two cross-thread wake-up protocols.
 //!
-//! loom runs the very files that the engine is made of, on atomics and locks of its own. If a wake-up is
-//! missed, everybody waits, and it says so. Without their fences the same files must fail: a model that
-//! saw nothing wrong there would prove nothing.
-#![expect(clippy::duplicate_mod, reason = "the files of the engine, on other atomics")]
+//! loom runs the runtime's own source files on its own atomics and locks, and reports a lost
+//! wake-up as a deadlock. The same files must fail without their fences, which shows that the model
+//! can detect the bug.
+#![expect(clippy::duplicate_mod, reason = "the runtime's files are compiled again with loom's atomics")]
 
 use std::sync::Arc;
 use std::task::{Wake, Waker};
@@ -19,7 +18,7 @@ mod sound {
         pub(super) use loom::sync::Mutex;
         pub(super) use loom::sync::atomic::{AtomicBool, Ordering, fence};
     }
-    #[path = "mesh/bell.rs"]
+    #[path = "mesh/notifier.rs"]
     pub(super) mod bell;
     #[path = "remote/calls.rs"]
     pub(super) mod calls;
@@ -33,14 +32,14 @@ mod unfenced {
 
         pub(super) fn fence(_order: Ordering) {}
     }
-    #[path = "mesh/bell.rs"]
+    #[path = "mesh/notifier.rs"]
     pub(super) mod bell;
     #[path = "remote/calls.rs"]
     pub(super) mod calls;
 }
 
-/// Runs a story in every order in which threads interrupt each other up to three times: more finds nothing new, and
-/// takes minutes.
+/// Runs `scenario` in every interleaving with up to three preemptions. A higher bound finds nothing
+/// new and takes minutes.
 fn tried(story: impl Fn() + Sync + Send + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(3);
@@ -56,7 +55,7 @@ impl Wake for Sleeper {
     }
 }
 
-/// One thread sends two messages, the other sleeps whenever it has found nothing new.
+/// One thread sends two messages; the other sleeps whenever it finds no new message.
 macro_rules! messages_are_found {
     ($bell:ty) => {
         tried(|| {
@@ -69,12 +68,12 @@ macro_rules! messages_are_found {
                 move || {
                     for count in 1..=2 {
                         sent.store(count, Ordering::Release);
-                        bell.ring();
+                        bell.notify();
                     }
                 }
             });
             loop {
-                bell.answer();
+                bell.reset();
                 if sent.load(Ordering::Acquire) == 2 {
                     break;
                 }
@@ -85,8 +84,8 @@ macro_rules! messages_are_found {
     };
 }
 
-/// Two threads call a third, which sleeps as an engine does.
-macro_rules! calls_are_heard {
+/// Two threads wake a third, which sleeps the way the event loop does.
+macro_rules! wakeups_are_received {
     ($calls:ty) => {
         tried(|| {
             let calls = Arc::new(<$calls>::new());
@@ -99,12 +98,12 @@ macro_rules! calls_are_heard {
                     }
                 })
             });
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             loop {
                 if calls.any() {
-                    calls.take(&mut heard);
+                    calls.take(&mut received);
                 }
-                if heard.len() == 2 {
+                if received.len() == 2 {
                     break;
                 }
                 if calls.sleep() {
@@ -112,8 +111,8 @@ macro_rules! calls_are_heard {
                 }
                 calls.awake();
             }
-            heard.sort_unstable();
-            assert_eq!(heard, [1, 2]);
+            received.sort_unstable();
+            assert_eq!(received, [1, 2]);
             callers.into_iter().for_each(|caller| caller.join().unwrap());
         });
     };
@@ -132,11 +131,11 @@ fn a_bell_without_fences_is_missed() {
 
 #[test]
 fn whoever_calls_is_heard_by_one_that_falls_asleep() {
-    calls_are_heard!(sound::calls::Calls<u8>);
+    wakeups_are_received!(sound::calls::Calls<u8>);
 }
 
 #[test]
 #[should_panic(expected = "deadlock")]
 fn a_call_without_fences_is_missed() {
-    calls_are_heard!(unfenced::calls::Calls<u8>);
+    wakeups_are_received!(unfenced::calls::Calls<u8>);
 }

@@ -1,4 +1,4 @@
-//! Listeners and connections: system calls that never wait, and polls for waiting.
+//! TCP listeners and streams, built on non-blocking system calls and readiness polls.
 #![expect(unsafe_code, reason = "socket calls that std does not make, or makes differently")]
 
 mod socket;
@@ -20,16 +20,16 @@ use super::World;
 use super::source::{Watched, Way};
 use crate::net::ListenOptions;
 
-/// The most slices the kernel takes in one call.
+/// Maximum number of slices in one `sendmsg` (IOV_MAX).
 const SLICES_MAX: usize = 1024;
-/// The most bytes that are sent with one call: the kernel would take megabytes, and a millisecond in which others wait.
-/// A quarter of a megabyte fits with the heads of its TLS records.
+/// Maximum bytes per send call. The kernel would accept megabytes, which blocks the shard for a
+/// millisecond. This fits 256 KiB of data plus TLS record headers.
 const SEND_BYTES_MAX: usize = 260 << 10;
-/// How long to wait after accepting failed, for descriptors to be closed elsewhere.
+/// Backoff after a failed accept, which gives other tasks time to close descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Listener {
-    /// The socket, until it is closed.
+    /// `None` once the listener is closed.
     socket: RefCell<Option<Watched>>,
     world: World,
     addr: SocketAddr,
@@ -77,9 +77,9 @@ impl Listener {
     }
 
     pub(crate) fn close(&self) {
-        // Whoever waits to accept is woken by this, and finds nothing to accept from.
+        // Dropping the socket wakes pending `accept` calls, which then fail.
         if self.socket.take().is_some() {
-            // Its poll holds the port: it ends here and now.
+            // The poll keeps the port bound, so process its cancellation now.
             self.world.0.kernel.enter_for_cancelled();
         }
     }
@@ -95,18 +95,20 @@ impl Drop for Listener {
     }
 }
 
-/// A connected socket. Both halves hold it; one task may wait to read while another waits to write.
+/// A connected socket shared by both halves. One task may wait to read while another waits to
+/// write.
 struct Socket {
     watched: Watched,
     world: World,
     peer: SocketAddr,
-    /// Who waits to read is not woken for fewer bytes (`SO_RCVLOWAT`).
+    /// The current `SO_RCVLOWAT`: the reader is not woken for fewer bytes.
     worth_waking: Cell<usize>,
 }
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        // A poll keeps the socket open until the next round; the other end is told now.
+        // A poll keeps the socket open until the next round, so shut it down to notify the peer
+        // now.
         if self.watched.is_polled() {
             socket::shutdown(self.watched.raw(), Shutdown::Both);
         }
@@ -169,8 +171,8 @@ impl Receiver {
     }
 
     pub(crate) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // SAFETY: initialized bytes are possibly uninitialized ones, and `receive` writes to them
-        // what recv(2) has received.
+        // SAFETY: `[u8]` and `[MaybeUninit<u8>]` have the same layout, and `receive` writes only
+        // initialized bytes from recv(2).
         let buffer = unsafe { &mut *(std::ptr::from_mut(buffer) as *mut [MaybeUninit<u8>]) };
         self.0.receive(buffer).await
     }
@@ -190,7 +192,8 @@ impl Receiver {
     }
 }
 
-/// The most bytes that are waited for at once: a sender must find room for more while they are taken.
+/// Upper bound for `SO_RCVLOWAT`. The receive buffer must keep enough space for the peer to
+/// continue sending while these bytes are read.
 const WORTH_WAKING_MAX: usize = 64 * 1024;
 
 impl Socket {
@@ -198,7 +201,7 @@ impl Socket {
         let bytes = bytes.clamp(1, WORTH_WAKING_MAX);
         if self.worth_waking.replace(bytes) != bytes {
             let value = libc::c_int::try_from(bytes).unwrap_or(1);
-            // Without it there are more calls for the same bytes, and that is all.
+            // Best effort: a failure only causes more reads for the same data.
             let _tried = socket::set_option_of(
                 self.watched.raw(),
                 libc::SOL_SOCKET,
@@ -208,11 +211,11 @@ impl Socket {
         }
     }
 
-    /// Receives what there is; the bytes are taken only when this ends.
+    /// Receives the available bytes. Cancel safe: bytes are consumed only when the call returns.
     async fn receive(&self, into: &mut [MaybeUninit<u8>]) -> io::Result<usize> {
         let receive = || {
             let (memory, size) = (into.as_mut_ptr().cast(), into.len());
-            // SAFETY: the call writes at most `size` bytes to `memory`, which is ours.
+            // SAFETY: `memory` is the exclusively borrowed `into`, valid for writing `size` bytes.
             let got = unsafe { libc::recv(self.watched.raw(), memory, size, libc::MSG_DONTWAIT) };
             usize::try_from(got).map_err(|_negative| io::Error::last_os_error())
         };
@@ -236,16 +239,16 @@ impl Socket {
         self.send_now(slices)
     }
 
-    /// One gathering send of as much as the kernel takes now.
+    /// Performs one non-blocking vectored send.
     fn send_now(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        // SAFETY: all-zero is a valid message header: no name, no slices, no control data.
+        // SAFETY: an all-zero `msghdr` is valid: no address, iovecs or control data.
         let mut message: libc::msghdr = unsafe { MaybeUninit::zeroed().assume_init() };
         // `IoSlice` is documented to have the layout of `iovec`.
         message.msg_iov = slices.as_ptr() as *mut libc::iovec;
         message.msg_iovlen = slices.len().min(SLICES_MAX);
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-        // SAFETY: the header points to `msg_iovlen` slices that live through the call, which only
-        // reads them; the descriptor is open while `self` lives.
+        // SAFETY: the header points to `msg_iovlen` slices that outlive the call and are only read,
+        // and `self` keeps the descriptor open.
         let sent = unsafe { libc::sendmsg(self.watched.raw(), &raw const message, flags) };
         usize::try_from(sent).map_err(|_negative| io::Error::last_os_error())
     }

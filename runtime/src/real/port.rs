@@ -1,8 +1,8 @@
-//! Claims a port for the whole process, and says who else has it.
+//! Claims a port for the whole process, and identifies the process that holds it on failure.
 //!
-//! The kernel takes a killed process's io_uring apart after the process is gone, and its listeners last
-//! until then: 10 to 15 ms, but seconds where the machine is busy. Nobody holds such a listener any more,
-//! and that is how it is told from one that somebody uses.
+//! The kernel tears down a killed process's io_uring after the process has exited, and its
+//! listeners stay bound until then: usually 10 to 15 ms, but seconds on a busy host. Such an
+//! orphaned listener belongs to no process, which distinguishes it from one that is in use.
 
 use std::fmt;
 use std::fs;
@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use super::net::{bound_socket, local_addr, set_option};
 
-/// How long a port that a process holds is asked for again: the process may be about to end.
+/// How long to retry a port that another process holds, in case that process is about to exit.
 const HELD_PATIENCE: Duration = Duration::from_secs(2);
-/// How long one that the kernel is about to free.
+/// How long to retry a port with an orphaned listener, which the kernel is about to free.
 const FREED_PATIENCE: Duration = Duration::from_secs(30);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long what was found out about the holder is believed.
+/// How often to look up the port's holder again.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) struct PortClaim {
@@ -28,8 +28,9 @@ pub(crate) struct PortClaim {
 }
 
 impl PortClaim {
-    /// Binds without SO_REUSEPORT, which fails if anybody listens there, and then allows our own
-    /// shards to bind beside it. SO_REUSEADDR lets it pass connections that are only dying.
+    /// Binds without SO_REUSEPORT, which fails if another socket listens on the port, and then
+    /// enables it so that this process's shards can bind too. SO_REUSEADDR ignores connections that
+    /// are closing.
     pub(crate) fn new(addr: SocketAddr) -> io::Result<Self> {
         let began = Instant::now();
         let mut looked = None;
@@ -66,7 +67,7 @@ impl PortClaim {
     }
 }
 
-/// Who listens on a port.
+/// The owner of the listener on a port.
 #[derive(Debug, PartialEq, Eq)]
 enum Holder {
     Process {
@@ -75,7 +76,7 @@ enum Holder {
     },
     /// A listener without a process: the kernel is about to free it.
     Nobody,
-    /// Nobody listens (the port may be bound all the same), or we may not look.
+    /// There is no listener (the port may still be bound), or /proc is not fully readable.
     Unknown,
 }
 
@@ -89,7 +90,7 @@ impl fmt::Display for Holder {
     }
 }
 
-/// Looks through /proc for the process that listens on `port`.
+/// Searches /proc for the process that listens on `port`.
 fn holder(port: u16) -> Holder {
     let listeners: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
@@ -140,7 +141,7 @@ fn listening(table: &str, port: u16) -> impl Iterator<Item = &str> {
 }
 
 #[cfg(test)]
-#[expect(unsafe_code, reason = "descriptors are sent by a system call that std does not have")]
+#[expect(unsafe_code, reason = "std cannot pass descriptors over a socket")]
 mod tests {
     use super::*;
     use std::net::{Ipv4Addr, TcpListener};
@@ -162,7 +163,7 @@ mod tests {
     fn a_listener_without_a_process_is_told_from_one_that_is_used() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let addr = listener.local_addr().unwrap();
-        // A descriptor that lies in a socket's queue belongs to no process.
+        // A descriptor that is queued in a Unix socket belongs to no process.
         let (queue, other_end) = UnixDatagram::pair().unwrap();
         send_descriptor(&queue, &listener);
         drop(listener);
@@ -175,15 +176,15 @@ mod tests {
         let mut byte = 0_u8;
         let mut piece = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
         let mut control = [0_u64; 4];
-        // SAFETY: all zeros are a valid, empty message header.
+        // SAFETY: an all-zero `msghdr` is valid and empty.
         let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
         message.msg_iov = &raw mut piece;
         message.msg_iovlen = 1;
         message.msg_control = control.as_mut_ptr().cast();
-        // SAFETY: plain arithmetic.
+        // SAFETY: `CMSG_SPACE` only computes a size.
         message.msg_controllen = unsafe { libc::CMSG_SPACE(size_of::<i32>() as u32) } as usize;
         assert!(message.msg_controllen <= size_of_val(&control));
-        // SAFETY: `control` is aligned for a control header and has room for one descriptor.
+        // SAFETY: `control` is aligned for a control header and large enough for one descriptor.
         unsafe {
             let header = libc::CMSG_FIRSTHDR(&raw const message);
             (*header).cmsg_level = libc::SOL_SOCKET;
@@ -191,7 +192,7 @@ mod tests {
             (*header).cmsg_len = libc::CMSG_LEN(size_of::<i32>() as u32) as usize;
             libc::CMSG_DATA(header).cast::<i32>().write_unaligned(sent.as_raw_fd());
         }
-        // SAFETY: the message points to `byte` and `control`, which live through the call.
+        // SAFETY: the message points to `byte` and `control`, which outlive the call.
         let count = unsafe { libc::sendmsg(queue.as_raw_fd(), &raw const message, 0) };
         assert_eq!(count, 1);
     }

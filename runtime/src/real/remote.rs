@@ -1,7 +1,8 @@
 //! Wake-ups from other threads.
 //!
-//! A task's number is put into its engine's list, and the engine is called: a flag while it runs,
-//! an event that ends its sleep. `calls.rs` says why no call is missed.
+//! The waking thread pushes the task id onto the target event loop's list and signals the loop:
+//! with a flag while it runs, or with an eventfd while it sleeps. `calls.rs` explains why no
+//! wake-up is lost.
 
 mod calls;
 
@@ -14,16 +15,16 @@ use super::signal::{event, raise};
 use super::task::TaskId;
 use super::threads;
 
-/// How other threads reach an engine.
+/// The handle through which other threads wake an event loop.
 pub(crate) struct Remote {
     woken: Calls<TaskId>,
     event: OwnedFd,
 }
 
-/// Every engine of this process, by its number.
+/// All event loops of this process, indexed by engine number.
 static ENGINES: RwLock<Vec<Option<Arc<Remote>>>> = RwLock::new(Vec::new());
 
-/// An engine's place among all; given up when dropped.
+/// An event loop's entry in `ENGINES`. Removed on drop.
 pub(super) struct Place {
     pub(super) engine: u16,
     pub(super) remote: Arc<Remote>,
@@ -50,8 +51,7 @@ impl Drop for Place {
     }
 }
 
-/// Wakes a task of an engine that does not run on this thread. One that has ended has nobody to
-/// wake.
+/// Wakes a task that belongs to another thread's event loop. Does nothing if that loop has exited.
 pub(super) fn wake(task: TaskId) {
     let engines = ENGINES.read().unwrap_or_else(PoisonError::into_inner);
     if let Some(Some(remote)) = engines.get(usize::from(task.engine())) {
@@ -66,29 +66,30 @@ impl Remote {
         }
     }
 
-    /// Has the engine look around: for tasks here, and for what else was left for it.
+    /// Wakes the event loop without naming a task, so that it checks for other work such as
+    /// completions from threads.
     pub(super) fn call(&self) {
         if self.woken.call() {
             raise(&self.event);
         }
     }
 
-    /// What is raised to end the sleep.
+    /// The eventfd that is signalled to wake the sleeping loop.
     pub(super) fn event(&self) -> &OwnedFd {
         &self.event
     }
 
-    /// Whether somebody called since the last [`Remote::take`].
+    /// Whether a wake-up arrived since the last [`Remote::take`].
     pub(super) fn is_called(&self) -> bool {
         self.woken.any()
     }
 
-    /// Moves what was woken into `into`.
+    /// Moves the ids of the woken tasks into `into`.
     pub(super) fn take(&self, into: &mut Vec<TaskId>) {
         self.woken.take(into);
     }
 
-    /// Says that the engine sleeps from now on; false if somebody has called already.
+    /// Marks the loop as sleeping. Returns false if a wake-up is already pending.
     pub(super) fn sleep(&self) -> bool {
         self.woken.sleep()
     }

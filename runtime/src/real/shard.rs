@@ -1,5 +1,5 @@
-//! One engine per shard, each on a thread of its own.
-#![expect(unsafe_code, reason = "the CPUs that a thread may use")]
+//! Starts one event loop per shard, each on its own thread.
+#![expect(unsafe_code, reason = "CPU affinity system calls")]
 
 use std::future::Future;
 use std::io;
@@ -25,16 +25,16 @@ where
     join(spawn(config, &stop, start)?)
 }
 
-/// Threads that run.
+/// Join handles of running shard threads.
 pub(crate) type Threads<T> = Vec<JoinHandle<io::Result<T>>>;
 
-/// Waits for all of them.
+/// Joins all shard threads.
 pub(crate) fn join<T>(threads: Threads<T>) -> io::Result<Vec<T>> {
     let ended: Vec<_> = threads.into_iter().map(joined).collect();
     ended.into_iter().collect()
 }
 
-/// Starts one engine per shard.
+/// Starts one thread with an event loop per shard.
 pub(crate) fn spawn<F, R, T>(
     config: &ShardsConfig,
     stop: &Stopper,
@@ -61,13 +61,13 @@ where
         let (started, has_started) = mpsc::channel();
         let run = move || {
             leave_signals_to_others()?;
-            // Before the pinning: its threads for blocking work may use every CPU.
+            // Create the world before pinning, so that its blocking pool may use every CPU.
             let world = World::new(shard, &config_there)?;
             world.0.kernel.unfit.iter().for_each(MachineUnfit::warn);
             if let Some(cpu) = cpu {
                 run_on(&[cpu].into());
             }
-            started.send(()).expect("the starter waits for this");
+            started.send(()).expect("the spawning thread is waiting on this channel");
             let _on_panic = StopOnPanic(stop_all.clone());
             stop_all.watch(&world);
             let context = ShardContext {
@@ -81,13 +81,13 @@ where
         let spawned = std::thread::Builder::new()
             .name(format!("{}-{}", config.name, shard.index()))
             .spawn(run);
-        // One that cannot be set up drops its start without a word. The shards before it are told to
-        // stop, but not waited for: they may be waiting for this one.
+        // A shard whose setup fails drops `started` without sending. Shards started earlier are
+        // requested to stop but are not joined, because they may be waiting for this one.
         let spawned = spawned.and_then(|handle| match has_started.recv() {
             Ok(()) => Ok(handle),
             Err(_dropped) => {
                 let ended = joined(handle).err();
-                Err(ended.unwrap_or_else(|| io::Error::other("a shard ended before it started")))
+                Err(ended.unwrap_or_else(|| io::Error::other("a shard thread exited during startup")))
             }
         });
         match spawned {
@@ -105,7 +105,7 @@ fn joined<T>(shard: JoinHandle<io::Result<T>>) -> io::Result<T> {
     shard.join().unwrap_or_else(|_panic| Err(io::Error::other("a shard panicked")))
 }
 
-/// A shard that panics in a build that unwinds takes the others with it.
+/// Stops all other shards if this one panics (in builds that unwind).
 struct StopOnPanic(Stopper);
 
 impl Drop for StopOnPanic {
@@ -126,37 +126,37 @@ pub(crate) fn block_on<R: Future>(
     Ok(engine::run(&world, start(handle)))
 }
 
-/// CPUs by number.
+/// A list of CPU numbers.
 pub(super) type Cpus = Arc<[usize]>;
 
 /// The CPUs this thread may use.
 pub(crate) fn cpus() -> Cpus {
     let mut set = MaybeUninit::<libc::cpu_set_t>::zeroed();
-    // SAFETY: writes at most the size of the set; all-zero is a valid, empty set.
+    // SAFETY: the call writes at most the size of the set, and an all-zero set is valid.
     let set = unsafe {
         libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), set.as_mut_ptr());
         set.assume_init()
     };
     let allowed = |cpu: &usize| {
-        // SAFETY: reads the set below its size.
+        // SAFETY: `cpu` is within the bounds of the set.
         unsafe { libc::CPU_ISSET(*cpu, &set) }
     };
     (0..8 * size_of::<libc::cpu_set_t>()).filter(allowed).collect()
 }
 
-/// Has this thread, and those it starts, run on `cpus` only. Where that is not allowed they run
-/// where they may.
+/// Restricts this thread, and threads it spawns, to `cpus`. On failure, logs a warning and leaves
+/// the affinity unchanged.
 pub(super) fn run_on(cpus: &Cpus) {
     // SAFETY: all-zero is a valid, empty set.
     let mut set = unsafe { MaybeUninit::<libc::cpu_set_t>::zeroed().assume_init() };
     for &cpu in cpus.iter().filter(|cpu| **cpu < 8 * size_of::<libc::cpu_set_t>()) {
-        // SAFETY: writes to the set below its size.
+        // SAFETY: `cpu` is within the bounds of the set.
         unsafe { libc::CPU_SET(cpu, &mut set) };
     }
-    // SAFETY: reads the set.
+    // SAFETY: `set` is initialized and has the size that is passed.
     let outcome =
         unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) };
     if outcome != 0 {
-        tracing::warn!(?cpus, error = %io::Error::last_os_error(), "a thread is not pinned");
+        tracing::warn!(?cpus, error = %io::Error::last_os_error(), "cannot set CPU affinity; the thread is not pinned");
     }
 }

@@ -1,4 +1,4 @@
-//! Telling shards to stop, from a signal or from any thread.
+//! Stops shards on a signal or on a request from any thread.
 #![expect(unsafe_code, reason = "signal masks, signalfd, eventfd and poll")]
 
 use std::future::poll_fn;
@@ -11,14 +11,14 @@ use std::task::{Poll, Waker};
 use super::World;
 use crate::TaskClass;
 
-/// What the shards of a run are told, from any thread.
+/// A stop request shared by a set of shards. Can be triggered from any thread.
 #[derive(Clone)]
 pub(crate) struct Stopper(Arc<Mutex<Told>>);
 
 #[derive(Default)]
 struct Told {
     stop: bool,
-    /// One task of every shard that listens.
+    /// The waker of each shard's watcher task.
     waiting: Vec<Waker>,
 }
 
@@ -27,7 +27,7 @@ impl Stopper {
         Self(Arc::default())
     }
 
-    /// Tells them. Telling them again changes nothing.
+    /// Requests all shards to stop. Idempotent.
     pub(crate) fn stop(&self) {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         told.stop = true;
@@ -36,7 +36,7 @@ impl Stopper {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Listens in the background for a shard.
+    /// Spawns a task that forwards the stop request to `world`.
     pub(crate) fn watch(&self, world: &World) {
         let (told, inner) = (self.0.clone(), world.0.clone());
         world.spawn(TaskClass::Serve, async move {
@@ -57,7 +57,7 @@ impl Stopper {
     }
 }
 
-/// Turns SIGTERM and SIGINT into a stop until dropped.
+/// Converts SIGTERM and SIGINT into a stop request until dropped.
 pub(crate) struct Signals {
     quit: Arc<OwnedFd>,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -67,7 +67,7 @@ pub(crate) struct Signals {
 /// SIGTERM and SIGINT.
 fn stop_signals() -> libc::sigset_t {
     let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-    // SAFETY: fills the set, then adds to it.
+    // SAFETY: `sigemptyset` initializes the set before it is used.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
         libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
@@ -76,37 +76,38 @@ fn stop_signals() -> libc::sigset_t {
     }
 }
 
-/// Blocks the signals in this thread and all it will start; what was blocked before.
+/// Blocks the signals in this thread and in threads it spawns. Returns the previous mask.
 fn block(set: &libc::sigset_t) -> io::Result<libc::sigset_t> {
     let mut before = MaybeUninit::<libc::sigset_t>::uninit();
-    // SAFETY: reads one set, fills the other.
+    // SAFETY: `set` is initialized and `before` is valid for writing one `sigset_t`.
     let outcome = unsafe {
         libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::from_ref(set), before.as_mut_ptr())
     };
     if outcome != 0 {
         return Err(io::Error::from_raw_os_error(outcome));
     }
-    // SAFETY: the call succeeded, so it filled the set.
+    // SAFETY: the call succeeded, so it initialized the set.
     Ok(unsafe { before.assume_init() })
 }
 
-/// Has SIGTERM and SIGINT go to other threads of the process than this one: whoever waits for them there would miss what
-/// is delivered here.
+/// Blocks SIGTERM and SIGINT in this thread. Otherwise they could be delivered here instead of to
+/// the thread that waits for them.
 pub(super) fn leave_signals_to_others() -> io::Result<()> {
     block(&stop_signals()).map(drop)
 }
 
 impl Signals {
-    /// Blocks the signals in this thread and all it will start.
+    /// Blocks the stop signals in this thread and in threads it spawns, and starts a thread that
+    /// receives them.
     pub(crate) fn catch(stop: Stopper) -> io::Result<Self> {
         let set = stop_signals();
         let before = block(&set)?;
-        // SAFETY: reads the set, returns a new descriptor.
+        // SAFETY: `set` is initialized and outlives the call.
         let signals = unsafe { libc::signalfd(-1, &raw const set, libc::SFD_CLOEXEC) };
         if signals < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: a new descriptor that nobody else owns.
+        // SAFETY: the descriptor was just created and has no other owner.
         let signals = unsafe { OwnedFd::from_raw_fd(signals) };
         let quit = Arc::new(event()?);
         let end = quit.clone();
@@ -127,14 +128,14 @@ impl Drop for Signals {
         {
             tracing::error!("the signal thread panicked");
         }
-        // SAFETY: reads a set that an earlier call filled.
+        // SAFETY: `self.before` was initialized by an earlier `pthread_sigmask` call.
         unsafe {
             libc::pthread_sigmask(libc::SIG_SETMASK, &raw const self.before, std::ptr::null_mut())
         };
     }
 }
 
-/// True if a signal came, false if it is time to go.
+/// Blocks until a signal arrives (true) or `quit` is signalled (false).
 fn wait_for_signal(signals: &OwnedFd, quit: &OwnedFd) -> bool {
     let wait = |descriptor: &OwnedFd| libc::pollfd {
         fd: descriptor.as_raw_fd(),
@@ -142,7 +143,7 @@ fn wait_for_signal(signals: &OwnedFd, quit: &OwnedFd) -> bool {
         revents: 0,
     };
     let mut both = [wait(signals), wait(quit)];
-    // SAFETY: two entries that live through the call.
+    // SAFETY: `both` holds two initialized entries and outlives the call.
     if unsafe { libc::poll(both.as_mut_ptr(), 2, -1) } < 0 {
         return io::Error::last_os_error().kind() == io::ErrorKind::Interrupted;
     }
@@ -151,24 +152,24 @@ fn wait_for_signal(signals: &OwnedFd, quit: &OwnedFd) -> bool {
     }
     let mut signal = MaybeUninit::<libc::signalfd_siginfo>::uninit();
     let size = size_of::<libc::signalfd_siginfo>();
-    // SAFETY: writes at most the size of the structure.
+    // SAFETY: `signal` is valid for writing `size` bytes.
     unsafe { libc::read(signals.as_raw_fd(), signal.as_mut_ptr().cast(), size) > 0 }
 }
 
-/// An event that one thread raises and another waits for.
+/// Creates an eventfd, with which one thread can wake another.
 pub(super) fn event() -> io::Result<OwnedFd> {
-    // SAFETY: a system call without pointers that returns a new descriptor.
+    // SAFETY: the call takes no pointers.
     let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
     if event < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(event) })
 }
 
 pub(super) fn raise(event: &OwnedFd) {
     let one = 1u64;
-    // SAFETY: reads the eight bytes of `one`. It can fail only when the counter is at its end,
-    // after 2^64 - 2 raises, and then the event is raised anyway.
+    // SAFETY: `one` is valid for reading eight bytes. (The write can fail only when the counter has
+    // reached 2^64 - 2, and then the eventfd is already signalled.)
     unsafe { libc::write(event.as_raw_fd(), std::ptr::from_ref(&one).cast(), 8) };
 }

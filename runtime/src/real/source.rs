@@ -1,8 +1,8 @@
-//! A file whose readiness the kernel tells: sockets and listeners.
+//! Readiness tracking for sockets and listeners.
 //!
-//! Reading and writing are plain system calls that never wait. Waiting is a poll that goes on telling
-//! (the kernel tells of every arrival once). In a ring, writing has one of its own, which ends when it
-//! has told. So a connection that is silent costs a poll and no buffer.
+//! Reads and writes are non-blocking system calls. Waiting uses an edge-triggered multishot poll;
+//! with io_uring, writing uses a separate one-shot poll. An idle connection therefore costs one
+//! poll and no buffer.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -12,28 +12,28 @@ use std::task::{Context, Poll, Waker};
 
 use super::kernel::Kernel;
 
-/// A direction.
+/// An I/O direction: reading or writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Way {
     In,
     Out,
 }
 
-/// Shared by its owner and by its polls, so that the descriptor is closed, and its number
-/// free for others, only when the last poll has ended.
+/// A descriptor and its readiness state. Shared by the owner and its polls, so that the descriptor
+/// is closed, and its number reused, only after the last poll has completed.
 pub(crate) struct Source {
     file: OwnedFd,
     reading: Side,
     writing: Side,
-    /// The other end has closed or failed: no later event will say so again.
+    /// The peer closed the connection or it failed. This event is reported only once.
     ended: Cell<bool>,
 }
 
 #[derive(Default)]
 struct Side {
-    /// The next call may find something.
+    /// The next system call may succeed.
     ready: Cell<bool>,
-    /// The poll that goes on; both sides may have the same one.
+    /// Slot of the active poll. Both directions may share one.
     poll: Cell<Option<u32>>,
     waiting: RefCell<Vec<Waker>>,
 }
@@ -49,12 +49,12 @@ impl Source {
         self.file.as_raw_fd()
     }
 
-    /// A poll has begun.
+    /// Records the slot of a newly started poll.
     pub(super) fn polled(&self, way: Way, poll: u32) {
         self.side(way).poll.set(Some(poll));
     }
 
-    /// A poll that watches both ways has told something.
+    /// Handles an event from a poll that covers both directions.
     pub(super) fn tell_both(&self, events: i32, more: bool) {
         let ends = libc::POLLHUP | libc::POLLERR;
         let input = i32::from(libc::POLLIN | libc::POLLRDHUP | ends);
@@ -66,28 +66,29 @@ impl Source {
         }
     }
 
-    /// A poll has told something; without `more` it was its last word.
+    /// Handles a poll event for one direction. If `more` is false, the poll has ended.
     pub(super) fn tell(&self, way: Way, events: i32, more: bool) {
         let side = self.side(way);
         if !more {
             side.poll.set(None);
         }
         let ends = i32::from(libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR);
-        // A negative number is a poll that failed or was cancelled. The next call finds out more.
+        // A negative value means that the poll failed or was cancelled. The next system call
+        // reports the details.
         if events < 0 || events & ends != 0 {
             self.ended.set(true);
         }
         side.ready.set(true);
         let mut waiting = side.waiting.take();
         waiting.drain(..).for_each(Waker::wake);
-        // Keeps the memory.
+        // Reuse the allocation.
         if side.waiting.borrow().is_empty() {
             side.waiting.replace(waiting);
         }
     }
 }
 
-/// The owner's hold on a source: ends the polls when dropped.
+/// The owning handle of a `Source`. Cancels its polls on drop.
 pub(super) struct Watched {
     source: Rc<Source>,
     kernel: Rc<Kernel>,
@@ -96,7 +97,7 @@ pub(super) struct Watched {
 impl Watched {
     pub(super) fn new(kernel: &Rc<Kernel>, file: OwnedFd) -> Self {
         let (reading, writing) = (Side::default(), Side::default());
-        // A new socket can be written to, and has nothing to be read yet.
+        // A new socket is writable and has nothing to read yet.
         writing.ready.set(true);
         let source = Rc::new(Source { file, reading, writing, ended: Cell::new(false) });
         Self { source, kernel: kernel.clone() }
@@ -111,7 +112,8 @@ impl Watched {
         self.source.reading.poll.get().is_some() || self.source.writing.poll.get().is_some()
     }
 
-    /// Calls `attempt` whenever it may succeed, until it does not say `WouldBlock`.
+    /// Calls `attempt` whenever the socket may be ready, until it returns something other than
+    /// `WouldBlock`.
     pub(super) fn poll<T>(
         &self,
         way: Way,
@@ -135,22 +137,22 @@ impl Watched {
                 waiting.push(context.waker().clone());
             }
             if side.poll.get().is_none() {
-                // It tells at once if the file has become ready in the meantime.
+                // The poll fires immediately if the socket has become ready in the meantime.
                 self.kernel.poll(&self.source, way);
             }
             return Poll::Pending;
         }
     }
 
-    /// Everything there was has been read: the next read waits for the poll to tell, unless the
-    /// stream has ended, which it tells once only.
+    /// Records that the receive buffer is empty, so that the next read waits for a poll event. Does
+    /// nothing after end of stream, which is reported only once.
     pub(super) fn drained(&self) {
         if !self.source.ended.get() {
             self.source.reading.ready.set(false);
         }
     }
 
-    /// Ends the polls, and has everybody who waits look again.
+    /// Cancels the polls and wakes all waiting tasks.
     pub(super) fn release(&self) {
         let sides = [&self.source.reading, &self.source.writing];
         let [reading, writing] = sides.map(|side| side.poll.take());

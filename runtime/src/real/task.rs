@@ -1,9 +1,9 @@
-//! The tasks of one shard: where they live, and in which order they run.
+//! Task storage and run queues of one shard.
 //!
-//! A waker is a number, not a pointer: engine, slot and the slot's generation. Cloning and dropping
-//! it is free, and one that outlives its task wakes nobody, or, once in 16 million tasks of a slot,
-//! somebody who looks in vain.
-#![expect(unsafe_code, reason = "a waker is made of raw parts")]
+//! A waker is an integer instead of a pointer: engine number, slot and slot generation. Cloning and
+//! dropping it are free. A waker that outlives its task does nothing, or causes a spurious wake-up
+//! once per 16 million reuses of the slot.
+#![expect(unsafe_code, reason = "wakers are built from a raw vtable")]
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -17,7 +17,7 @@ use crate::TaskClass;
 
 pub(crate) type BoxedTask = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Names a task among all that live in this process.
+/// Identifies a task among all live tasks of this process.
 ///
 /// ```text
 /// 63      48 47         24 23      0
@@ -58,8 +58,8 @@ impl TaskId {
     pub(super) fn waker(self) -> Waker {
         const { assert!(size_of::<usize>() == 8, "a waker's number has 64 bits") };
         let data = std::ptr::without_provenance(self.0 as usize);
-        // SAFETY: the table's functions take the pointer for the number it was made from and never
-        // follow it, so that cloning, sending and dropping it need no care.
+        // SAFETY: the vtable functions treat the pointer as an integer and never dereference it, so
+        // the waker can be cloned, sent and dropped freely.
         unsafe { Waker::new(data, &WAKER) }
     }
 }
@@ -72,11 +72,11 @@ static WAKER: RawWakerVTable = RawWakerVTable::new(
 );
 
 thread_local! {
-    /// The tasks of the engine that runs on this thread.
+    /// The tasks of the event loop that runs on this thread.
     static CURRENT: RefCell<Option<Rc<Tasks>>> = const { RefCell::new(None) };
 }
 
-/// Makes `tasks` those of this thread; returns what was there before.
+/// Sets this thread's current tasks and returns the previous value.
 pub(super) fn enter(tasks: Option<Rc<Tasks>>) -> Option<Rc<Tasks>> {
     CURRENT.replace(tasks)
 }
@@ -98,16 +98,17 @@ struct All {
 struct Slot {
     generation: u32,
     class: TaskClass,
-    /// It is in its class's queue.
+    /// Whether the task is in its class's run queue.
     queued: bool,
-    /// Out while it runs, and in the first slot, whose task lives on the engine's stack.
+    /// `None` while the task is being polled, and always for the main task, which is on the event
+    /// loop's stack.
     task: Option<BoxedTask>,
 }
 
-/// The first slot: the task that an engine runs until it ends.
+/// Slot of the main task. The event loop runs until that task completes.
 const MAIN: usize = 0;
 
-/// Who runs next.
+/// The next task to run.
 pub(super) enum Next {
     Main(TaskId),
     Task(TaskId, BoxedTask),
@@ -135,7 +136,7 @@ impl Tasks {
         self.all.borrow_mut().queue(class).len()
     }
 
-    /// Takes the next task of a class out, to be run.
+    /// Takes the next ready task of a class out of its slot, to be polled.
     pub(super) fn next(&self, class: TaskClass) -> Option<Next> {
         let mut all = self.all.borrow_mut();
         loop {
@@ -145,13 +146,13 @@ impl Tasks {
             match slot.task.take() {
                 Some(task) => return Some(Next::Task(id, task)),
                 None if id.slot() == MAIN => return Some(Next::Main(id)),
-                // It ended after it had woken itself.
+                // The task woke itself and then completed.
                 None => {}
             }
         }
     }
 
-    /// Runs a task once. What it is made of is dropped before this returns if it ended.
+    /// Polls a task once. If it completes, it is dropped before this returns.
     pub(super) fn run(&self, id: TaskId, mut task: BoxedTask) {
         let waker = id.waker();
         let outcome = poll_task(task.as_mut(), &mut Context::from_waker(&waker));
@@ -162,11 +163,11 @@ impl Tasks {
             return;
         }
         self.all.borrow_mut().remove(id);
-        // No borrow is held here: what a task drops may wake or start others.
+        // No borrow is held here, because the task's destructors may wake or spawn other tasks.
         drop(task);
     }
 
-    /// Drops every task, and those that they start while they go.
+    /// Drops all tasks, including those that their destructors spawn.
     pub(super) fn clear(&self) {
         loop {
             let tasks: Vec<_> = {
@@ -224,8 +225,8 @@ impl All {
     }
 }
 
-/// What a shard's tasks do happens below this one function, so that `ci/instructions` can count it without
-/// the loop's rounds.
+/// All task code runs below this function, so that `ci/instructions` can count its instructions
+/// without those of the event loop.
 #[inline(never)]
 pub(super) fn poll_task<T>(
     task: Pin<&mut dyn Future<Output = T>>,

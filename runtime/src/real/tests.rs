@@ -1,4 +1,5 @@
-//! The engine on kernels that know less, with a ring so small that it overflows, and without AIO.
+//! Tests of the event loop with older io_uring modes, an overflowing completion queue, and without
+//! AIO.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -26,7 +27,7 @@ fn any_port() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
-/// `count` connections, each of which is written to before anybody reads.
+/// Runs an echo test on `count` connections, writing to all of them before any is read.
 async fn echo(world: crate::World, count: usize) {
     let listener = world.listen(any_port(), ListenOptions::default()).await.unwrap();
     let (gate, served) = (Gate::new(), Rc::new(Cell::new(0)));
@@ -45,7 +46,8 @@ async fn echo(world: crate::World, count: usize) {
         });
     }
     for round in 0..20 {
-        // All at once, without a turn: the ring has to tell of everything in one go.
+        // Send on all connections without yielding, so that the ring must report all events at
+        // once.
         for (_, sender) in &mut clients {
             sender.send_all(&[round]).await.unwrap();
         }
@@ -65,7 +67,7 @@ fn polls_that_end_because_the_ring_overflows_begin_again() {
     run(Io::Uring, setup, |world| echo(world, 300));
 }
 
-/// Connections, a file at `path`, threads and timers.
+/// Exercises connections, a file at `path`, the blocking pool and timers.
 async fn a_bit_of_everything(world: crate::World, path: PathBuf) {
     echo(world.clone(), 20).await;
     let options = OpenOptions { create: true, write: true, synchronous: true };
@@ -103,7 +105,8 @@ fn epoll_serves_with_and_without_aio() {
     }
 }
 
-/// More at once than AIO is given, to new blocks, which it refuses, and to old ones.
+/// Issues more concurrent writes than the AIO limit: first to unallocated blocks, which AIO
+/// rejects, then as overwrites.
 #[test]
 fn a_thousand_writes_at_once_find_their_way() {
     const COUNT: u64 = 1_000;

@@ -1,4 +1,4 @@
-//! What threads share. `models.rs` has others in their place, which try every order of events.
+//! Re-exports of the synchronization primitives, which `models.rs` replaces with loom's.
 
 pub(super) use std::sync::Mutex;
 pub(super) use std::sync::atomic::{AtomicBool, Ordering, fence};

@@ -1,4 +1,4 @@
-//! What waits for a point in time. The kernel sees one timeout, that of the sleeping ring.
+//! Timers. Only the earliest deadline is passed to the kernel, as the event loop's sleep timeout.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use super::clock;
 use crate::Nanos;
 
-/// Who waits, by time, and by order of arrival where that is the same.
+/// Pending timers, ordered by deadline and then by creation.
 #[derive(Default)]
 pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<(Nanos, u64), Waker>>,
@@ -17,7 +17,8 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// Ends at `deadline`, but never at once: whoever loops over it lets others run.
+    /// Completes at `deadline`. Always yields at least once, so that a loop over it cannot starve
+    /// other tasks.
     pub(super) fn until(&self, deadline: Nanos) -> Sleep<'_> {
         Sleep { timers: self, deadline, key: None }
     }
@@ -27,7 +28,7 @@ impl Timers {
         self.waiting.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
-    /// Wakes whoever's time has come; returns by how much the first was missed.
+    /// Wakes all expired timers and returns how late the earliest one was.
     pub(super) fn expire(&self, now: Nanos) -> Option<std::time::Duration> {
         let first = self.next().filter(|first| *first <= now)?;
         loop {
@@ -42,7 +43,7 @@ impl Timers {
     }
 }
 
-/// Waits for a deadline. Costs nothing once dropped.
+/// A future that completes at a deadline. Dropping it cancels the timer.
 pub(crate) struct Sleep<'a> {
     timers: &'a Timers,
     deadline: Nanos,

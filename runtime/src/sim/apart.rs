@@ -1,7 +1,8 @@
-//! Keeps the simulated machine apart from the program that runs on it, for whoever counts that program's instructions.
+//! Excludes the simulator's own work from instruction counts.
 //!
-//! callgrind starts and stops counting where [`counted`] and [`simulated`] begin and end (`ci/instructions`): inside the
-//! one runs what a shard's thread would run, inside the other what its kernel and its devices would do.
+//! callgrind toggles counting on entry to and exit from [`counted`] and [`simulated`] (see
+//! `ci/instructions`). `counted` runs the code that a shard's thread would run; `simulated` runs
+//! the work of the kernel and devices.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -12,7 +13,7 @@ thread_local! {
     static IS_COUNTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a part of the program that is measured.
+/// Runs application code whose instructions are counted.
 #[inline(never)]
 pub(super) fn counted(work: &mut dyn FnMut()) {
     IS_COUNTED.set(true);
@@ -20,7 +21,7 @@ pub(super) fn counted(work: &mut dyn FnMut()) {
     IS_COUNTED.set(false);
 }
 
-/// Runs a part of the simulated machine under a program that is measured.
+/// Runs simulator code, called from counted code, without counting it.
 #[inline(never)]
 fn simulated(work: &mut dyn FnMut()) {
     IS_COUNTED.set(false);
@@ -28,7 +29,7 @@ fn simulated(work: &mut dyn FnMut()) {
     IS_COUNTED.set(true);
 }
 
-/// What the machine does for the program.
+/// Polls a simulated kernel operation with instruction counting suspended.
 pub(crate) async fn apart<F: Future>(machine: F) -> F::Output {
     let mut machine = pin!(machine);
     poll_fn(|context| {

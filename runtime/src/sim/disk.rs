@@ -1,12 +1,12 @@
-//! A disk meaner than a real one.
+//! A simulated disk that is more hostile than a real one.
 //!
-//! Per sector of 512 bytes it knows the durable value and the writes no sync has covered. A power
-//! cut leaves each unsynced sector old, at any pending version, or garbage; space that was never
-//! synced may read as zeros even where later sectors survived; lengths and names fall back unless
-//! the file and its directory were synced. A failed sync drops what it would have covered, and the
-//! next one succeeds. Everything the device may do wrong is in [`DiskFaults`], a value the test
-//! gives. Blocks are shared between images, so a crash image costs what was unsynced, not what is
-//! stored.
+//! For each 512-byte sector it tracks the durable contents and the unsynced writes. A power loss
+//! leaves each unsynced sector with its old contents, any pending version, or garbage. Space that
+//! was never synced may read as zeros even if later sectors survived. File lengths and directory
+//! entries may revert unless the file and its directory were synced. A failed sync drops the writes
+//! it would have covered, and the next sync succeeds. Tests configure all faults through
+//! [`DiskFaults`]. Images share blocks, so the cost of a crash image is proportional to the
+//! unsynced data.
 
 mod blocks;
 mod faults;
@@ -44,17 +44,17 @@ struct State {
     faults: RefCell<DiskFaults>,
     rng: RefCell<Rng>,
     ops: Cell<u64>,
-    /// When the last bytes in line will have been moved.
+    /// When the transfers queued against the bandwidth limit will have finished.
     busy_until: Cell<Nanos>,
     halted: Cell<bool>,
     halting: Notify,
     fail_next: RefCell<BTreeMap<DiskOp, VecDeque<Option<ErrorKind>>>>,
-    /// Lock files held; they end with the process.
+    /// Lock files that are held. They are released when the process exits.
     locks: RefCell<BTreeSet<PathBuf>>,
 }
 
 impl SimDisk {
-    /// An empty healthy disk; `seed` decides latencies and where chances strike.
+    /// Creates an empty, healthy disk. `seed` determines its latencies and random faults.
     pub fn new(seed: u64) -> Self {
         Self::with(Image::default(), DiskFaults::default(), seed)
     }
@@ -73,23 +73,23 @@ impl SimDisk {
         }))
     }
 
-    /// Sets what goes wrong from now on.
+    /// Sets the faults to inject from now on.
     pub fn set_faults(&self, faults: DiskFaults) {
         *self.0.faults.borrow_mut() = faults;
     }
-    /// What goes wrong now.
+    /// The current fault configuration.
     pub fn faults(&self) -> DiskFaults {
         self.0.faults.borrow().clone()
     }
 
-    /// Nothing goes wrong any more, planned or by chance.
+    /// Clears all random and scheduled faults.
     pub fn heal(&self) {
         self.set_faults(DiskFaults::default());
         self.0.fail_next.borrow_mut().clear();
     }
 
-    /// Lets `skip` operations of that kind pass and the one after fail with `error`. Calls add up:
-    /// each counts from the end of the one before.
+    /// Lets `skip` operations of kind `op` succeed and fails the next one with `error`. Calls are
+    /// queued: each starts counting after the previous scheduled failure.
     pub fn fail_next(&self, op: DiskOp, skip: usize, error: ErrorKind) {
         let mut fail_next = self.0.fail_next.borrow_mut();
         let queue = fail_next.entry(op).or_default();
@@ -97,12 +97,12 @@ impl SimDisk {
         queue.push_back(Some(error));
     }
 
-    /// Operations begun so far.
+    /// Number of operations started so far.
     pub fn ops(&self) -> u64 {
         self.0.ops.get()
     }
 
-    /// Cuts the power now: nothing completes any more.
+    /// Cuts the power now. No operation completes afterwards.
     pub fn halt(&self) {
         self.0.halted.set(true);
         self.0.halting.notify_all();
@@ -115,7 +115,8 @@ impl SimDisk {
         }
     }
 
-    /// The disk as a power cut now would leave it, healthy again, with the same latencies.
+    /// Returns the disk as a power loss would leave it now, with faults cleared and the same
+    /// latencies.
     pub fn crash(&self, seed: u64) -> Self {
         let mut rng = Rng::new(seed, salt::CRASH);
         let garbage = if rng.chance(0.5) { 0.0 } else { 0.1 };
@@ -123,7 +124,7 @@ impl SimDisk {
         self.crash_with(&CrashPlan { survive, garbage }, seed)
     }
 
-    /// As [`SimDisk::crash`], with chances of the caller's.
+    /// Like [`SimDisk::crash`], with the probabilities in `plan`.
     pub fn crash_with(&self, plan: &CrashPlan, seed: u64) -> Self {
         let mut rng = Rng::new(seed, salt::CRASH);
         rng.next();
@@ -131,8 +132,9 @@ impl SimDisk {
         Self::with(image, self.healthy(), seed)
     }
 
-    /// The disk as a killed process leaves it: completed writes are visible, synced or not; those
-    /// in flight by chance. Unsynced ones can still be lost by a later crash.
+    /// Returns the disk as a killed process would leave it. Completed writes are visible even if
+    /// unsynced, and writes in flight complete at random. A later crash can still lose the unsynced
+    /// ones.
     pub fn kill(&self) -> Self {
         let mut rng = self.0.rng.borrow_mut();
         let image = self.0.image.borrow().killed(&mut rng);
@@ -140,7 +142,7 @@ impl SimDisk {
         Self::with(image, self.healthy(), seed)
     }
 
-    /// The latencies and the size, without the faults.
+    /// The current latencies and capacity, without any faults.
     fn healthy(&self) -> DiskFaults {
         let now = self.faults();
         DiskFaults {
@@ -158,7 +160,7 @@ impl SimDisk {
         self.0.image.borrow().visible.files().map(|(path, _)| path).collect()
     }
 
-    /// A file's visible bytes, without time or faults.
+    /// Returns a file's visible contents, without latency or faults.
     pub fn peek(&self, path: impl AsRef<Path>) -> Option<Vec<u8>> {
         let image = self.0.image.borrow();
         let inode = image.inode(image.file(path.as_ref()).ok()?).ok()?;
@@ -169,7 +171,7 @@ impl SimDisk {
         Some(bytes)
     }
 
-    /// Takes a file away for good.
+    /// Durably deletes a file, to simulate its loss.
     pub fn lose(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let mut image = self.0.image.borrow_mut();
         image.file(path.as_ref())?;
@@ -178,7 +180,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Damages a file for good: flips one bit of the byte at `position`.
+    /// Durably corrupts a file by flipping one bit of the byte at `position`.
     pub fn flip(&self, path: impl AsRef<Path>, position: u64, bit: u8) -> io::Result<()> {
         let mut image = self.0.image.borrow_mut();
         let inode = image.file(path.as_ref())?;
@@ -186,7 +188,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Puts a durable file there, without time or faults; its directories too.
+    /// Creates a durable file and its directories, without latency or faults.
     pub fn plant(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
         let mut image = self.0.image.borrow_mut();
         let path = path.as_ref();
@@ -203,7 +205,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Waits until so many bytes have been moved, behind those of others.
+    /// Waits for `bytes` to be transferred under the bandwidth limit, behind earlier transfers.
     async fn carry(&self, world: &World, bytes: usize) {
         let Some(rate) = self.0.faults.borrow().bytes_per_second else { return };
         let now = world.now();
@@ -212,8 +214,8 @@ impl SimDisk {
         world.sleep(until.since(now)).await;
     }
 
-    /// Begins an operation: counts it, lets its time pass, lets it fail. After the power is cut it
-    /// never returns.
+    /// Starts an operation: counts it, waits for its latency and applies scheduled failures. Never
+    /// returns after the power is cut.
     async fn begin(&self, world: &World, op: DiskOp, path: &Path) -> io::Result<()> {
         let ops = self.0.ops.get() + 1;
         self.0.ops.set(ops);
@@ -254,7 +256,7 @@ impl SimDisk {
         time
     }
 
-    /// Whether a fault of that chance strikes an operation on `path`.
+    /// Draws whether a fault with the given probability hits an operation on `path`.
     fn strikes(&self, path: &Path, chance: impl Fn(&DiskFaults) -> f64) -> bool {
         let faults = self.0.faults.borrow();
         let chance = chance(&faults);
@@ -273,7 +275,7 @@ impl SimDisk {
     }
 }
 
-/// What a world's [`crate::Disk`] does.
+/// The implementation of [`crate::Disk`] for the simulator.
 impl SimDisk {
     pub(crate) async fn open(
         &self,
@@ -422,7 +424,7 @@ fn not_found(path: &Path) -> io::Error {
     io::Error::new(ErrorKind::NotFound, format!("{}: not found", path.display()))
 }
 
-/// What the kernel says when the device fails (EIO).
+/// The simulated equivalent of EIO.
 fn device_error(path: &Path) -> io::Error {
     io::Error::other(format!("{}: input/output error", path.display()))
 }

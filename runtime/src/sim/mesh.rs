@@ -1,4 +1,5 @@
-//! The mesh in virtual time: messages of one sender arrive in order, of several in any.
+//! Simulated cross-shard channels. Messages from one sender arrive in order; different senders
+//! interleave randomly.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,9 +19,9 @@ impl<M> Clone for Builder<M> {
     }
 }
 
-/// What is under way to one shard. Behind a lock only because builders are `Send`.
+/// Messages in flight to one shard. Locked only because the builder must be `Send`.
 struct Inbox<M> {
-    /// By sender, with the time of arrival.
+    /// One queue per sender, with arrival times.
     flying: Vec<VecDeque<(Nanos, M)>>,
     waker: Option<Waker>,
 }
@@ -93,7 +94,8 @@ impl<M> Mesh<M> {
         }
     }
 
-    /// Takes what has arrived, beginning with any sender; returns when the next arrives.
+    /// Takes all messages that have arrived, starting with a random sender. Returns the next
+    /// arrival time.
     fn take(&self, inbox: &mut Inbox<M>, into: &mut Vec<(ShardId, M)>) -> Option<Nanos> {
         let now = self.world.now();
         let senders = inbox.flying.len();

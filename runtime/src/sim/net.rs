@@ -1,8 +1,8 @@
-//! A network of simulated machines: connections are first in, first out, and break.
+//! The simulated network: ordered byte streams with injected faults.
 //!
-//! Every connection is two pipes. What is sent arrives after the link's delay, in order, in pieces
-//! of any size. A link that is cut holds everything back until it is healed, in that direction
-//! only; a reset breaks both directions and loses what was under way.
+//! Each connection is a pair of pipes. Data arrives in order after the link's delay, in pieces of
+//! any size. A cut link delays all data in that direction until it is healed. A reset breaks both
+//! directions and drops the data in flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +20,7 @@ use crate::net::ListenOptions;
 use crate::random::Rng;
 use crate::sync::{Notify, Queue};
 
-/// Bytes one direction of a connection holds before the sender waits.
+/// Bytes in flight per direction before the sender must wait.
 const WINDOW_BYTES: usize = 256 << 10;
 const FIRST_EPHEMERAL_PORT: u16 = 49152;
 
@@ -39,16 +39,16 @@ struct State {
     rng: RefCell<Rng>,
 }
 
-/// How the way from one node to another behaves.
+/// Latency and faults of the link from one node to another.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LinkFaults {
-    /// How long a byte is under way.
+    /// One-way latency.
     pub delay: Latency,
-    /// The chance that a send breaks its connection.
+    /// Probability that a send resets its connection.
     pub reset: f64,
-    /// Nothing arrives until this is false again.
+    /// While true, no data is delivered.
     pub cut: bool,
-    /// The chance that a read returns only part of what has arrived.
+    /// Probability that a read returns only part of the available data.
     pub split: f64,
 }
 
@@ -73,42 +73,42 @@ impl SimNet {
         }))
     }
 
-    /// Sets every way that has no setting of its own.
+    /// Sets the faults of all links that have no individual setting.
     pub fn set_all(&self, faults: LinkFaults) {
         *self.0.default_link.borrow_mut() = faults;
         self.0.changed.notify_all();
     }
 
-    /// Every way is again as it was in the beginning.
+    /// Resets all links to the default, healthy state.
     pub fn heal(&self) {
         self.0.links.borrow_mut().clear();
         self.set_all(LinkFaults::default());
     }
 
-    /// Sets the way from one node to another, one direction.
+    /// Sets the faults of the link from `from` to `to`, in that direction only.
     pub fn set_link(&self, from: NodeId, to: NodeId, faults: LinkFaults) {
         self.0.links.borrow_mut().insert((from, to), faults);
         self.0.changed.notify_all();
     }
 
-    /// How the way from one node to another behaves now.
+    /// The current faults of the link from `from` to `to`.
     pub fn link(&self, from: NodeId, to: NodeId) -> LinkFaults {
         let links = self.0.links.borrow();
         links.get(&(from, to)).cloned().unwrap_or_else(|| self.0.default_link.borrow().clone())
     }
 
-    /// Cuts or heals the way from one node to another, one direction.
+    /// Cuts or heals the link from `from` to `to`, in that direction only.
     pub fn set_cut(&self, from: NodeId, to: NodeId, cut: bool) {
         let link = LinkFaults { cut, ..self.link(from, to) };
         self.set_link(from, to, link);
     }
 
-    /// Breaks every connection between two nodes.
+    /// Resets all connections between two nodes.
     pub fn reset(&self, one: NodeId, other: NodeId) {
         self.break_where(|ends| ends == [one, other] || ends == [other, one]);
     }
 
-    /// Frees a node's ports and breaks its connections.
+    /// Frees a node's ports and resets its connections.
     pub(super) fn break_node(&self, node: NodeId) {
         let gone: Vec<_> = {
             let mut listeners = self.0.listeners.borrow_mut();
@@ -151,7 +151,7 @@ impl SimNet {
         delay.least + Duration::from_nanos(more)
     }
 
-    /// Waits while the way is cut.
+    /// Waits until the link is not cut.
     async fn passable(&self, from: NodeId, to: NodeId) {
         while self.link(from, to).cut {
             self.0.changed.notified().await;
@@ -159,7 +159,7 @@ impl SimNet {
     }
 }
 
-/// What a listener's connections wait in.
+/// A listener's accept queue.
 struct Accepting {
     node: NodeId,
     shared: bool,
@@ -229,7 +229,7 @@ impl Drop for Listener {
     }
 }
 
-/// Both directions between two ends. End 0 connected, end 1 accepted.
+/// A connection's two pipes. End 0 is the client and end 1 is the server.
 struct Connection {
     world: World,
     nodes: [NodeId; 2],
@@ -243,13 +243,13 @@ struct Connection {
 struct Pipe {
     flying: RefCell<VecDeque<(Nanos, Bytes)>>,
     flying_bytes: Cell<usize>,
-    /// When the last byte arrives: nothing overtakes.
+    /// Arrival time of the last byte sent. Later data never arrives earlier.
     last_arrival: Cell<Nanos>,
-    /// The sender sends no more; the end of the stream arrives then.
+    /// Arrival time of the end of stream, once the sender has shut down.
     ended: Cell<Option<Nanos>>,
-    /// The receiver reads no more.
+    /// The receiver has shut down reading.
     deaf: Cell<bool>,
-    /// Something was sent, taken, ended or broken.
+    /// Notified when data is sent or read, and on shutdown or reset.
     changed: Notify,
 }
 
@@ -320,7 +320,8 @@ impl Connection {
         }))
     }
 
-    /// Hands over what has arrived, or a part of it, `limit` bytes at most; says how many.
+    /// Passes up to `limit` received bytes to `into` and returns their number. May return fewer
+    /// than are available.
     fn take(&self, end: usize, mut limit: usize, mut into: impl FnMut(&[u8])) -> usize {
         let pipe = &self.pipes[1 - end];
         if pipe.deaf.get() {
@@ -389,7 +390,7 @@ impl Connection {
     }
 }
 
-/// Takes `room` bytes at most from the front, as one piece.
+/// Takes up to `capacity` bytes from the front of `slices` as one packet.
 fn gather(slices: &mut VecDeque<&[u8]>, room: usize) -> Bytes {
     let all: usize = slices.iter().map(|slice| slice.len()).sum();
     let mut packet = BytesMut::with_capacity(all.min(room));
@@ -404,7 +405,7 @@ fn gather(slices: &mut VecDeque<&[u8]>, room: usize) -> Bytes {
     packet.freeze()
 }
 
-/// One end of a connection; dropping its last holder ends both directions.
+/// One end of a connection. Dropping it shuts down both directions.
 struct End {
     connection: Rc<Connection>,
     end: usize,
@@ -448,7 +449,7 @@ impl Stream {
         world.sleep(net.delay(from, to)).await;
         net.passable(to, from).await;
         world.sleep(net.delay(to, from)).await;
-        // Who listened may have gone meanwhile, or come back.
+        // The listener may have been closed or replaced in the meantime.
         let target = find().ok_or_else(refused)?;
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, net.port()));
         let connection = Rc::new(Connection {

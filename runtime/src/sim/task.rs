@@ -12,9 +12,9 @@ use super::{NodeId, Stuck, apart, salt};
 use crate::Nanos;
 use crate::random::Rng;
 
-/// Polls without time passing after which the simulation counts as stuck.
+/// Number of polls without virtual time advancing after which a livelock is reported.
 const POLLS_AT_ONCE_MAX: u64 = 2_000_000;
-/// The future given to `run`; spawned tasks count from 1.
+/// Id of the main task, which is passed to `run`. Spawned tasks start at 1.
 const FIRST: u64 = 0;
 
 pub(crate) struct Executor {
@@ -22,18 +22,18 @@ pub(crate) struct Executor {
     ready: Arc<Ready>,
     timers: RefCell<BTreeMap<(Nanos, u64), Waker>>,
     now: Cell<Nanos>,
-    /// Numbers tasks and timers.
+    /// Counter for task and timer ids.
     next: Cell<u64>,
     schedule: RefCell<Rng>,
     trace: Cell<u64>,
-    /// Nodes that stand still, with their tasks that were woken meanwhile.
+    /// Paused nodes, with their tasks that were woken while paused.
     paused: RefCell<BTreeMap<NodeId, Vec<u64>>>,
     /// The node whose instructions are counted.
     measured: Cell<Option<NodeId>>,
 }
 
 struct Task {
-    /// Taken out while it is polled.
+    /// `None` while the task is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     waker: Waker,
     node: NodeId,
@@ -88,7 +88,7 @@ impl Executor {
     pub(crate) fn trace_hash(&self) -> u64 {
         self.trace.get()
     }
-    /// A number below `bound` from the schedule's stream.
+    /// Draws a number below `bound` from the scheduler's random stream.
     pub(crate) fn draw(&self, bound: u64) -> u64 {
         self.schedule.borrow_mut().below(bound)
     }
@@ -109,7 +109,7 @@ impl Executor {
         self.ready.push(task);
     }
 
-    /// Has a node's tasks stand still.
+    /// Pauses a node's tasks.
     pub(crate) fn pause(&self, node: NodeId) {
         self.paused.borrow_mut().entry(node).or_default();
     }
@@ -119,13 +119,13 @@ impl Executor {
         self.measured.set(node);
     }
 
-    /// Lets them go on.
+    /// Resumes a node's tasks.
     pub(crate) fn resume(&self, node: NodeId) {
         let woken = self.paused.borrow_mut().remove(&node);
         woken.into_iter().flatten().for_each(|task| self.ready.push(task));
     }
 
-    /// Drops a node's tasks where they stand.
+    /// Drops all tasks of a node.
     pub(crate) fn drop_tasks(&self, node: NodeId) {
         self.paused.borrow_mut().remove(&node);
         let dropped: Vec<Task> = {
@@ -134,7 +134,7 @@ impl Executor {
                 tasks.iter().filter(|(_, task)| task.node == node).map(|(&id, _)| id).collect();
             doomed.iter().filter_map(|id| tasks.remove(id)).collect()
         };
-        // Outside the borrow: what a task owns may spawn or wake as it goes.
+        // Drop outside the borrow, because destructors may spawn or wake tasks.
         drop(dropped);
     }
 
@@ -143,7 +143,7 @@ impl Executor {
         poll_fn(move |context| timer.poll(context))
     }
 
-    /// Runs `first` to its end, and everything else meanwhile.
+    /// Runs all tasks until `first` completes.
     pub(crate) fn run<R: Future>(&self, first: R) -> Result<R::Output, Stuck> {
         let mut first = pin!(first);
         let first_waker =

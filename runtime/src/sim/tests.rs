@@ -1,4 +1,4 @@
-//! What the simulation does to those who live in it.
+//! Tests of the simulator: determinism, disk faults and network faults.
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -17,7 +17,8 @@ fn node_addr(port: u16) -> std::net::SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// Five tasks that sleep for times the world draws, for an hour.
+/// Runs five tasks that sleep for random durations for one virtual hour. Returns the trace hash and
+/// a log of wake-ups.
 fn hour(seed: u64) -> (u64, Vec<(u64, usize)>) {
     let sim = Sim::new(seed);
     let log = Rc::new(RefCell::new(Vec::new()));
@@ -44,7 +45,7 @@ fn an_hour_passes_at_once_and_the_same_seed_repeats_it() {
     let (hash, log) = hour(7);
     assert!(log.len() > 500_000, "{}", log.len());
     assert_eq!((hash, &log), (hour(7).0, &hour(7).1));
-    assert_ne!(log, hour(8).1, "the seed matters");
+    assert_ne!(log, hour(8).1, "different seeds give different runs");
 }
 
 #[test]
@@ -64,7 +65,7 @@ async fn filled(world: &crate::World, file: &File, fill: u8, position: u64) -> s
     file.write_chunk(&chunk, 0..BLOCK_BYTES, position).await
 }
 
-/// The block of a crash image, if it has one.
+/// Returns block `index` of the file in a crash image, if it exists.
 fn block(disk: &SimDisk, index: usize) -> Option<Vec<u8>> {
     let bytes = disk.peek("/f")?;
     bytes.get(index * BLOCK_BYTES..(index + 1) * BLOCK_BYTES).map(<[u8]>::to_vec)
@@ -114,11 +115,11 @@ fn a_power_cut_keeps_what_was_synced_and_tears_what_was_not() {
     assert_eq!(seen, all);
     let garbled = (0..100).any(|seed| {
         let after = disk.crash_with(&CrashPlan { survive: 0.5, garbage: 0.2 }, seed);
-        assert_eq!(block(&after, 0).unwrap(), [1; BLOCK_BYTES], "garbage strikes unsynced only");
+        assert_eq!(block(&after, 0).unwrap(), [1; BLOCK_BYTES], "only unsynced sectors become garbage");
         block(&after, 1).unwrap().iter().any(|byte| !(2..=4).contains(byte))
     });
     assert!(garbled);
-    assert_eq!(disk.crash(9).peek("/f"), disk.crash(9).peek("/f"), "the seed decides");
+    assert_eq!(disk.crash(9).peek("/f"), disk.crash(9).peek("/f"), "the same seed gives the same image");
 }
 
 #[derive(Debug, Default, PartialEq)]

@@ -1,4 +1,4 @@
-//! Graceful stop: lets nobody in any more and waits until all have left.
+//! A gate for graceful shutdown: it rejects new work and waits for the work in progress.
 
 use std::cell::Cell;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::Notify;
 
-/// Counts those inside and can be closed.
+/// Counts operations in progress. Once closed, it rejects new ones.
 #[derive(Clone, Default)]
 pub struct Gate(Rc<Shared>);
 
@@ -18,27 +18,30 @@ struct Shared {
     left: Notify,
 }
 
-/// Proof of being inside; dropping it is leaving.
+/// Guard for one operation in progress. Dropping it leaves the gate.
 pub struct Pass(Rc<Shared>);
 
-/// The gate lets nobody in any more.
+/// Error returned by [`Gate::enter`] once the gate is closing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GateClosed;
 
 impl fmt::Display for GateClosed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("closing down")
+        f.write_str("shutting down")
     }
 }
 impl std::error::Error for GateClosed {}
 
 impl Gate {
-    /// An open gate, nobody inside.
+    /// Creates an open gate with no operations in progress.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Goes in, unless the gate closes.
+    /// Registers an operation, which lasts until the guard is dropped.
+    ///
+    /// # Errors
+    /// Fails if the gate is closing or closed.
     pub fn enter(&self) -> Result<Pass, GateClosed> {
         if self.0.closing.get() {
             return Err(GateClosed);
@@ -47,7 +50,7 @@ impl Gate {
         Ok(Pass(self.0.clone()))
     }
 
-    /// Closes the gate and waits until everyone inside has left. May be called more than once.
+    /// Closes the gate and waits until all guards are dropped. May be called more than once.
     pub async fn close(&self) {
         self.begin_close();
         while self.0.inside.get() > 0 {
@@ -62,7 +65,7 @@ impl Gate {
         }
     }
 
-    /// Ends when the gate begins to close: what long waits inside listen to.
+    /// Completes when the gate starts to close. Long-running operations wait on it to exit early.
     pub async fn closing(&self) {
         while !self.0.closing.get() {
             self.0.closed.notified().await;
@@ -73,7 +76,7 @@ impl Gate {
     pub fn is_closing(&self) -> bool {
         self.0.closing.get()
     }
-    /// How many are inside.
+    /// Number of outstanding guards.
     pub fn inside(&self) -> usize {
         self.0.inside.get()
     }

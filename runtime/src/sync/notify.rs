@@ -1,4 +1,4 @@
-//! Wakes those who wait for something to change.
+//! Task notification, similar to a condition variable.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -7,22 +7,22 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Room for so many waiters is kept when nobody waits.
+/// Maximum capacity of the waiter queue that is kept for reuse after `notify_all`.
 const ROOM_KEPT: usize = 64;
 
-/// A place to wait until someone says that something changed.
+/// Lets tasks wait for a notification that some state has changed.
 ///
-/// [`Notify::notify_all`] reaches every [`Notified`] made before the call, polled or not, so
-/// "make the future, look at the state, then await" loses no wake-up. [`Notify::notify_one`]
-/// wakes the longest waiting, or is kept (once) for the next to come.
+/// [`Notify::notify_all`] wakes every [`Notified`] created before the call, even if it was never
+/// polled, so creating the future, checking the state and then awaiting loses no wake-up.
+/// [`Notify::notify_one`] wakes the oldest waiter, or stores a single permit for the next one.
 #[derive(Default)]
 pub struct Notify {
-    /// Raised by every `notify_all`.
+    /// Incremented by every `notify_all`.
     generation: Cell<u64>,
-    /// A `notify_one` that found nobody.
+    /// Set by a `notify_one` that found no waiter.
     permit: Cell<bool>,
     waiters: RefCell<VecDeque<Rc<Waiter>>>,
-    /// One that has been told, for the next who waits.
+    /// A finished waiter, kept for reuse to avoid an allocation.
     spare: Cell<Option<Rc<Waiter>>>,
 }
 
@@ -43,17 +43,17 @@ impl Waiter {
 }
 
 impl Notify {
-    /// Nobody waits, nothing is kept.
+    /// Creates a `Notify` with no waiters and no stored permit.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A future that ends at the next notification after this call.
+    /// Returns a future that completes at the next notification after this call.
     pub fn notified(&self) -> Notified<'_> {
         Notified { notify: self, generation: self.generation.get(), waiter: None }
     }
 
-    /// Wakes the longest waiting; if nobody waits, the next wait ends at once.
+    /// Wakes the oldest waiter. If there is none, the next wait completes immediately.
     pub fn notify_one(&self) {
         let first = self.waiters.borrow_mut().pop_front();
         match first {
@@ -62,31 +62,32 @@ impl Notify {
         }
     }
 
-    /// Wakes everyone who waits now. Keeps nothing for later.
+    /// Wakes all current waiters. Does not store a permit.
     pub fn notify_all(&self) {
         self.generation.set(self.generation.get().wrapping_add(1));
         if self.waiters.borrow().is_empty() {
             return;
         }
-        // Taken out first: a waker may run foreign code that comes back here.
+        // Take the queue first: a waker may run arbitrary code that re-enters this `Notify`.
         let mut waiters = std::mem::take(&mut *self.waiters.borrow_mut());
         while let Some(waiter) = waiters.pop_front() {
             waiter.tell();
         }
-        // Mostly the same wait again: they need no new room.
+        // The same tasks usually wait again, so reuse the allocation.
         let mut next = self.waiters.borrow_mut();
         if next.capacity() == 0 && waiters.capacity() <= ROOM_KEPT {
             *next = waiters;
         }
     }
 
-    /// How many wait.
+    /// Number of registered waiters.
     pub fn waiting(&self) -> usize {
         self.waiters.borrow().len()
     }
 }
 
-/// Waits for a notification. Safe to drop: a `notify_one` it received passes to the next.
+/// A future that waits for a notification. Cancel safe: if it is dropped after receiving a
+/// `notify_one`, the notification passes to the next waiter.
 #[must_use = "a future does nothing until awaited"]
 pub struct Notified<'a> {
     notify: &'a Notify,
@@ -95,11 +96,11 @@ pub struct Notified<'a> {
 }
 
 impl Notified<'_> {
-    /// It was told: the next who waits can have its waiter.
+    /// Completes the wait and keeps the waiter for reuse.
     fn end(&mut self) {
         let only_ours = |waiter: &Rc<Waiter>| Rc::strong_count(waiter) == 1;
         if let Some(waiter) = self.waiter.take().filter(only_ours) {
-            // The task may be gone before anybody waits here again, and must not be kept until then.
+            // Clear the waker so that the spare waiter does not keep a finished task alive.
             waiter.waker.replace(Waker::noop().clone());
             waiter.told.set(false);
             self.notify.spare.set(Some(waiter));
@@ -146,7 +147,7 @@ impl Drop for Notified<'_> {
         if !waiter.told.get() {
             self.notify.waiters.borrow_mut().retain(|other| !Rc::ptr_eq(other, &waiter));
         } else if self.generation == self.notify.generation.get() {
-            // Told by `notify_one` and never saw it.
+            // This future received a `notify_one` but was not polled again, so pass it on.
             self.notify.notify_one();
         }
     }

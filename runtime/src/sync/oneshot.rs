@@ -1,4 +1,4 @@
-//! One value, once, from one task to another.
+//! A channel that sends a single value from one task to another.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -14,7 +14,7 @@ struct Shared<T> {
     receiver_gone: Cell<bool>,
 }
 
-/// A sender and a receiver of one value.
+/// Creates a oneshot channel.
 pub fn oneshot<T>() -> (OneSender<T>, OneReceiver<T>) {
     let shared = Rc::new(Shared {
         value: Cell::new(None),
@@ -25,12 +25,12 @@ pub fn oneshot<T>() -> (OneSender<T>, OneReceiver<T>) {
     (OneSender { shared: shared.clone() }, OneReceiver { shared })
 }
 
-/// Gives the value.
+/// The sending half of a oneshot channel.
 pub struct OneSender<T> {
     shared: Rc<Shared<T>>,
 }
 
-/// Waits for the value.
+/// The receiving half of a oneshot channel. Await it to get the value.
 #[must_use = "a future does nothing until awaited"]
 pub struct OneReceiver<T> {
     shared: Rc<Shared<T>>,
@@ -48,7 +48,10 @@ impl fmt::Display for Dropped {
 impl std::error::Error for Dropped {}
 
 impl<T> OneSender<T> {
-    /// Hands the value over. Returns it if nobody waits for it any more.
+    /// Sends the value.
+    ///
+    /// # Errors
+    /// Returns the value if the receiver was dropped.
     pub fn send(self, value: T) -> Result<(), T> {
         if self.shared.receiver_gone.get() {
             return Err(value);
@@ -57,7 +60,7 @@ impl<T> OneSender<T> {
         Ok(())
     }
 
-    /// Whether the receiver is gone.
+    /// Whether the receiver was dropped.
     pub fn is_closed(&self) -> bool {
         self.shared.receiver_gone.get()
     }
@@ -74,7 +77,7 @@ impl<T> Drop for OneSender<T> {
 }
 
 impl<T> OneReceiver<T> {
-    /// The value if it is there already.
+    /// Takes the value if it has already been sent.
     pub fn try_take(&mut self) -> Option<T> {
         self.shared.value.take()
     }

@@ -18,16 +18,16 @@ struct Shared<T> {
     emptied: Notify,
 }
 
-/// The queue was closed; the item comes back.
+/// The queue is closed. Contains the item that was not pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueClosed<T>(pub T);
 
-/// Why an item could not be pushed at once; the item comes back.
+/// Why [`Queue::try_push`] failed. Contains the item that was not pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TryPush<T> {
-    /// As many items wait as may.
+    /// The queue is at its capacity.
     Full(T),
-    /// Nobody will take it.
+    /// The queue is closed.
     Closed(T),
 }
 
@@ -56,7 +56,10 @@ impl<T> Queue<T> {
         }))
     }
 
-    /// Adds an item if there is room now.
+    /// Adds an item without waiting.
+    ///
+    /// # Errors
+    /// Returns the item if the queue is full or closed.
     pub fn try_push(&self, item: T) -> Result<(), TryPush<T>> {
         if self.0.closed.get() {
             return Err(TryPush::Closed(item));
@@ -71,7 +74,11 @@ impl<T> Queue<T> {
         Ok(())
     }
 
-    /// Adds an item, waiting for room. Safe to drop: the item is then not added.
+    /// Adds an item, waiting while the queue is full. If the future is dropped, the item is not
+    /// added.
+    ///
+    /// # Errors
+    /// Returns the item if the queue is closed.
     pub async fn push(&self, mut item: T) -> Result<(), QueueClosed<T>> {
         loop {
             match self.try_push(item) {
@@ -83,7 +90,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// The oldest item if there is one now.
+    /// Removes the oldest item, if any, without waiting.
     pub fn try_pop(&self) -> Option<T> {
         let item = self.0.items.borrow_mut().pop_front();
         if item.is_some() {
@@ -92,11 +99,12 @@ impl<T> Queue<T> {
         item
     }
 
-    /// The oldest item, waiting for one; `None` when the queue is closed and empty.
+    /// Removes the oldest item, waiting while the queue is empty. Returns `None` once the queue is
+    /// closed and empty.
     pub async fn pop(&self) -> Option<T> {
         loop {
             if let Some(item) = self.try_pop() {
-                // One wake-up may stand for several items: pass it on.
+                // One wake-up may cover several items, so wake the next consumer.
                 if !self.is_empty() {
                     self.0.filled.notify_one();
                 }
@@ -109,7 +117,8 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Takes everything that waits, waiting for at least one item; empty when closed and empty.
+    /// Waits for at least one item and moves all items into `into`. Adds nothing if the queue is
+    /// closed and empty.
     pub async fn pop_all(&self, into: &mut Vec<T>) {
         let Some(first) = self.pop().await else { return };
         into.push(first);
@@ -117,7 +126,7 @@ impl<T> Queue<T> {
         self.0.emptied.notify_all();
     }
 
-    /// Ends the queue: pushes fail, what waits can still be popped.
+    /// Closes the queue. Pushes fail from now on; queued items can still be popped.
     pub fn close(&self) {
         self.0.closed.set(true);
         self.0.filled.notify_all();
@@ -128,11 +137,11 @@ impl<T> Queue<T> {
     pub fn is_closed(&self) -> bool {
         self.0.closed.get()
     }
-    /// How many items wait.
+    /// Number of queued items.
     pub fn len(&self) -> usize {
         self.0.items.borrow().len()
     }
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,4 +1,4 @@
-//! A bound on something that is used and given back: bytes, writes in flight.
+//! A semaphore for limiting resources such as bytes or writes in flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// Counts units that are lent out, in the order in which they are asked for.
+/// A fair counting semaphore: units are granted in request order.
 #[derive(Clone)]
 pub struct Semaphore(Rc<Shared>);
 
@@ -22,20 +22,21 @@ struct Waiter {
     waker: RefCell<Option<Waker>>,
 }
 
-/// Units on loan. Dropping it gives them back.
+/// Units acquired from a [`Semaphore`]. They are released on drop.
 pub struct Permit {
     shared: Rc<Shared>,
     units: u64,
 }
 
 impl Semaphore {
-    /// `total` units, all free.
+    /// Creates a semaphore with `total` available units.
     pub fn new(total: u64) -> Self {
         Self(Rc::new(Shared { total, free: Cell::new(total), line: RefCell::default() }))
     }
 
-    /// Takes `units` now, or nothing. More than the total counts as the total, so that one
-    /// oversized request is served alone instead of never.
+    /// Acquires `units` without waiting. Returns `None` if too few are available or other tasks are
+    /// waiting. Requests are capped at the total, so that an oversized request runs alone instead
+    /// of never.
     pub fn try_acquire(&self, units: u64) -> Option<Permit> {
         let units = units.min(self.0.total);
         if !self.0.line.borrow().is_empty() || self.0.free.get() < units {
@@ -45,7 +46,7 @@ impl Semaphore {
         Some(Permit { shared: self.0.clone(), units })
     }
 
-    /// Takes `units`, waiting in line for them; more than the total counts as the total.
+    /// Acquires `units`, waiting in FIFO order. Requests are capped at the total.
     pub async fn acquire(&self, units: u64) -> Permit {
         if let Some(permit) = self.try_acquire(units) {
             return permit;
@@ -56,7 +57,7 @@ impl Semaphore {
         self.0.line.borrow_mut().push_back(waiter.clone());
         let mut place = Place { shared: &self.0, waiter: Some(waiter) };
         poll_fn(|context| {
-            let waiter = place.waiter.as_ref().expect("the place is given up only below");
+            let waiter = place.waiter.as_ref().expect("the waiter is only cleared below");
             if waiter.granted.get() {
                 return Poll::Ready(());
             }
@@ -68,11 +69,11 @@ impl Semaphore {
         Permit { shared: self.0.clone(), units }
     }
 
-    /// Units nobody holds.
+    /// Number of available units.
     pub fn free(&self) -> u64 {
         self.0.free.get()
     }
-    /// All units.
+    /// Total number of units.
     pub fn total(&self) -> u64 {
         self.0.total
     }
@@ -84,7 +85,7 @@ impl Shared {
         self.serve();
     }
 
-    /// Grants what the front of the line can have.
+    /// Grants units to waiters from the front of the queue while enough are available.
     fn serve(&self) {
         loop {
             let first = {
@@ -105,7 +106,8 @@ impl Shared {
     }
 }
 
-/// A place in line; giving it up returns what was already granted.
+/// Guard for a queued `acquire`. On cancellation it leaves the queue, or releases the units if they
+/// were already granted.
 struct Place<'a> {
     shared: &'a Rc<Shared>,
     waiter: Option<Rc<Waiter>>,
@@ -124,19 +126,19 @@ impl Drop for Place<'_> {
 }
 
 impl Permit {
-    /// How many units are on loan.
+    /// Number of units held.
     pub fn units(&self) -> u64 {
         self.units
     }
 
-    /// Gives `units` of them back early; at most all.
+    /// Releases up to `units` units early.
     pub fn release(&mut self, units: u64) {
         let units = units.min(self.units);
         self.units -= units;
         self.shared.give_back(units);
     }
 
-    /// Splits off up to `units` of them as a loan of their own.
+    /// Moves up to `units` units into a separate permit.
     pub fn split(&mut self, units: u64) -> Self {
         let units = units.min(self.units);
         self.units -= units;

@@ -1,4 +1,5 @@
-//! The primitives, in simulated worlds, so that every order of waking is tried.
+//! Tests of the synchronization primitives, run in the simulator with many seeds to vary the
+//! wake-up order.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -50,7 +51,7 @@ fn one_notification_is_kept_and_passed_on_when_its_waiter_is_dropped() {
         notify.notify_one();
     }
     assert!(poll(second.as_mut()).is_ready(), "the dropped waiter's notification passed on");
-    assert_eq!(notify.waiting(), 0, "dropped waiters leave the line");
+    assert_eq!(notify.waiting(), 0, "dropped waiters leave the queue");
 }
 
 #[test]
@@ -136,12 +137,12 @@ fn a_semaphore_serves_in_order_and_gets_everything_back() {
         for number in 0..12u64 {
             let (semaphore, inside, served) = (semaphore.clone(), inside.clone(), served.clone());
             let (pass, nap) = (workers.enter().unwrap(), world.clone());
-            // Each is in line before the next, so the order of service is known.
+            // Queue each task before starting the next, so that the grant order is known.
             let lined_up = Rc::new(Cell::new(false));
             let told = lined_up.clone();
             world.spawn(TaskClass::Serve, async move {
                 told.set(true);
-                // More than half, so that they are served one by one.
+                // Request more than half, so that only one task holds a permit at a time.
                 let units = 6 + number % 5;
                 let permit = semaphore.acquire(units).await;
                 served.borrow_mut().push(number);
@@ -155,7 +156,7 @@ fn a_semaphore_serves_in_order_and_gets_everything_back() {
                 world.turn().await;
             }
         }
-        assert!(semaphore.try_acquire(1).is_none(), "nobody jumps the line");
+        assert!(semaphore.try_acquire(1).is_none(), "try_acquire does not overtake waiters");
         let given_up = world.timeout(Duration::from_micros(50), semaphore.acquire(99)).await;
         assert!(given_up.is_err(), "more than the total waits for the total");
         drop(first);

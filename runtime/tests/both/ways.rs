@@ -1,11 +1,11 @@
-//! Tests that run twice: with io_uring, and with epoll.
+//! Helpers for running each test with both I/O backends, io_uring and epoll.
 
 use std::future::Future;
 use std::io;
 
 use runtime::{Io, ShardsConfig, World};
 
-/// Makes two tests of each function.
+/// Generates one test per I/O backend for each function.
 macro_rules! on_both {
     ($($test:ident)*) => {
         mod uring {
@@ -18,12 +18,12 @@ macro_rules! on_both {
 }
 pub(crate) use on_both;
 
-/// So many shards.
+/// A configuration for `shards` shards with the given backend.
 pub(crate) fn shards(io: Io, shards: usize) -> ShardsConfig {
     ShardsConfig { shards, signals: false, io: Some(io), ..ShardsConfig::default() }
 }
 
-/// One shard, on this thread.
+/// Runs one shard on the current thread.
 pub(crate) fn block_on<R: Future>(io: Io, start: impl FnOnce(World) -> R) -> io::Result<R::Output> {
     runtime::block_on_with(&shards(io, 1), start)
 }

@@ -1,42 +1,42 @@
-//! `ssl.principal.mapping.rules`: which name a user has whose certificate says who he is.
+//! `ssl.principal.mapping.rules`: maps a certificate's subject to a user name.
 
 use regex::{Regex, RegexBuilder};
 
-/// What a pattern may take up when it is compiled, in bytes.
+/// The size limit for a compiled pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-/// Rules in their order; the first that fits counts.
+/// An ordered list of principal mapping rules. The first matching rule applies.
 #[derive(Debug, Clone)]
 pub struct Rules(Vec<Rule>);
 
-/// One rule.
+/// One principal mapping rule.
 #[derive(Debug, Clone)]
 pub enum Rule {
-    /// `DEFAULT`: the whole name.
+    /// `DEFAULT`: uses the whole subject.
     Whole,
-    /// `RULE:pattern/replacement/`, perhaps with `L` or `U` behind it.
+    /// `RULE:pattern/replacement/`, optionally followed by `L` or `U`.
     Replace {
-        /// Must fit the whole name.
+        /// The pattern, which must match the whole subject.
         pattern: Regex,
-        /// With `$1` for what the first group has found.
+        /// The replacement, in which `$1` refers to the first capture group.
         replacement: String,
-        /// In small letters, in capitals or as it is.
+        /// The case conversion applied to the result.
         letters: Letters,
     },
 }
 
-/// How a name is written in the end.
+/// The case conversion of a mapped name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Letters {
-    /// As it is.
+    /// No conversion.
     Same,
-    /// `L`.
+    /// `L`: convert to lowercase.
     Small,
-    /// `U`.
+    /// `U`: convert to uppercase.
     Capital,
 }
 
-/// Why a rule cannot be used.
+/// An invalid principal mapping rule.
 #[derive(Debug, thiserror::Error)]
 #[error("the rule {rule:?} cannot be used: {reason}")]
 pub struct RuleError {
@@ -51,10 +51,11 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Reads rules as Kafka has them: separated by commas.
+    /// Parses a comma-separated list of rules in Kafka's syntax.
     ///
     /// # Errors
-    /// The first that is none. Patterns with back-references or look-around are refused: Java has them, this has not.
+    /// Fails at the first malformed rule. Unlike in Java, backreferences and look-around are not
+    /// supported.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut rules = Vec::new();
         let mut left = text.trim();
@@ -64,8 +65,8 @@ impl Rules {
                 (Rule::Whole, rest)
             } else {
                 let rest = left.strip_prefix("RULE:");
-                let rest = rest.ok_or_else(|| wrong("it begins neither with RULE: nor DEFAULT"))?;
-                let slash = || wrong("it has the form RULE:pattern/replacement/[LU]");
+                let rest = rest.ok_or_else(|| wrong("it must start with RULE: or DEFAULT"))?;
+                let slash = || wrong("expected the form RULE:pattern/replacement/[LU]");
                 let (pattern, rest) = until_slash(rest).ok_or_else(slash)?;
                 let (replacement, rest) = until_slash(rest).ok_or_else(slash)?;
                 let (letters, rest) = match rest.as_bytes().first() {
@@ -87,13 +88,13 @@ impl Rules {
             left = match rest.strip_prefix(',') {
                 Some(rest) => rest.trim_start(),
                 None if rest.is_empty() => rest,
-                None => return Err(wrong("something follows it that is not a comma")),
+                None => return Err(wrong("expected a comma after the rule")),
             };
         }
         Ok(if rules.is_empty() { Self::default() } else { Self(rules) })
     }
 
-    /// The user's name; nothing if no rule fits.
+    /// Maps a subject to a user name. Returns `None` if no rule matches.
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
             Rule::Whole => Some(name.to_owned()),
@@ -111,7 +112,7 @@ impl Rules {
     }
 }
 
-/// What stands before the next slash that is not escaped, and behind it.
+/// Splits `text` at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
     for (at, letter) in text.char_indices() {
@@ -124,7 +125,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// A replacement in which `$1` means the first group whatever follows it, and `$9` itself if there is no such group.
+/// Converts a replacement to the `regex` crate's syntax. `$1` refers to group 1 regardless of what
+/// follows; a reference to a missing group stays literal.
 fn groups(replacement: &str, pattern: &Regex) -> String {
     let mut made = String::with_capacity(replacement.len());
     let mut letters = replacement.chars().peekable();

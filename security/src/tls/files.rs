@@ -1,5 +1,5 @@
-//! What a listener proves itself with, and by whom its clients may be vouched for: files in PEM, or a key store, read anew when
-//! they change.
+//! Loads a listener's certificate, key and client CAs from PEM files or a key store, and detects
+//! changes for reloading.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,38 +19,39 @@ use webpki::{BorrowedCertRevocationList, CertRevocationList};
 use crate::nodes::Nodes;
 use crate::{provider, store};
 
-/// The largest file of certificates: more than a system has authorities.
+/// The maximum size of a certificate file in bytes; larger than a system CA bundle.
 const FILE_BYTES_MAX: usize = 4 << 20;
 
-/// Whether clients must show a certificate, in Kafka's words.
+/// Whether clients must present a certificate (Kafka's `ssl.client.auth`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No client certificate is requested.
     #[default]
     None,
-    /// Who has none is let in, too.
+    /// A client certificate is requested but optional.
     Requested,
-    /// Nobody else is let in.
+    /// A valid client certificate is required.
     Required,
 }
 
-/// Where the certificates of a listener are.
+/// The TLS files and settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
     /// The listener's certificate and its private key.
     pub source: Source,
-    /// Whether clients must show a certificate.
+    /// Whether clients must present a certificate.
     pub client_auth: ClientAuth,
-    /// The authorities that may have signed it.
+    /// The CA certificates that client certificates are verified against.
     pub client_ca: Option<PathBuf>,
-    /// Certificate revocation lists (RFC 5280, section 5) in PEM, one of each authority in a client's chain. A client of whose
-    /// chain they say nothing is refused, too.
+    /// Certificate revocation lists (RFC 5280, section 5) in PEM, one for each CA in a client's
+    /// chain. A client is also rejected if its issuer has no list.
     pub client_crl: Option<PathBuf>,
-    /// The cipher suites that are allowed, the most wanted first. Without any: all that there are, and the client chooses.
+    /// The allowed cipher suites in order of preference. If empty, all supported suites are allowed
+    /// and the client's order applies.
     pub cipher_suites: Vec<CipherSuite>,
 }
 
-/// A cipher suite by its name at IANA, which is Java's, too: `TLS_AES_256_GCM_SHA384`.
+/// A cipher suite, parsed from its IANA name, which Java also uses: `TLS_AES_256_GCM_SHA384`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CipherSuite(SupportedCipherSuite);
 
@@ -71,27 +72,27 @@ impl FromStr for CipherSuite {
     }
 }
 
-/// Where a certificate is, those that lead from it to an authority, and its private key.
+/// The location of a certificate chain and its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// In PEM.
+    /// PEM files.
     Pem {
-        /// The certificate, and behind it the others.
+        /// The certificate chain, leaf first.
         certificate: PathBuf,
-        /// The key: PKCS#8, PKCS#1 or SEC1.
+        /// The private key: PKCS#8, PKCS#1 or SEC1.
         key: PathBuf,
     },
-    /// In a key store of PKCS#12.
+    /// A PKCS#12 key store.
     Store {
-        /// The store.
+        /// The key store file.
         store: PathBuf,
-        /// A file with its password.
+        /// A file that contains the store's password.
         password: PathBuf,
     },
 }
 
 impl Source {
-    /// The file with the certificate, and the one that has the key or opens it.
+    /// Returns the certificate and key files, or the store and password files.
     fn files(&self) -> (&Path, &Path) {
         match self {
             Self::Pem { certificate, key } => (certificate, key),
@@ -99,7 +100,7 @@ impl Source {
         }
     }
 
-    /// What the two have in them.
+    /// Parses the chain and key from the contents of the two [`Self::files`].
     fn open(&self, first: &[u8], second: &[u8]) -> Result<store::Contents, FilesError> {
         match self {
             Self::Pem { certificate, key } => {
@@ -116,36 +117,37 @@ impl Source {
     }
 }
 
-/// Why a listener has nothing to prove itself with.
+/// Why a listener's TLS files could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// A file is not there, or may not be read.
+    /// A file is missing or cannot be read.
     #[error("{}: {error}", path.display())]
     Unreadable {
-        /// Which one.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         error: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file has invalid contents.
     #[error("{}: {reason}", path.display())]
     Unfit {
-        /// Which one.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the contents are invalid.
         reason: String,
     },
 }
 
-/// A certificate with its key and all that goes with it. Handshakes that have begun keep theirs.
+/// A listener's server-side TLS configuration. Handshakes in progress keep their copy across a
+/// reload.
 #[derive(Clone)]
 pub struct Identity(pub(super) Arc<ServerConfig>);
 
-/// The contents of [`Files`] at one moment, to see whether they have changed. It is a digest: keys stay where they are used.
+/// A digest of the contents of [`TlsFiles`], used to detect changes without retaining the keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version(Vec<u8>);
 
-/// What is in them.
+/// The raw contents of [`TlsFiles`].
 pub struct Contents {
     first: Vec<u8>,
     second: Vec<u8>,
@@ -154,7 +156,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// To know them again.
+    /// Returns a digest of the contents, for change detection.
     pub fn version(&self) -> Version {
         let mut context = digest::Context::new(&digest::SHA256);
         let files = [
@@ -172,10 +174,10 @@ impl Contents {
 }
 
 impl Files {
-    /// Reads all of them.
+    /// Reads all configured files.
     ///
     /// # Errors
-    /// The first that cannot be read, in one line.
+    /// Fails at the first file that cannot be read.
     pub async fn read(&self, disk: &Disk) -> Result<Contents, FilesError> {
         let (first, second) = self.source.files();
         Ok(Contents {
@@ -192,10 +194,11 @@ impl Files {
         })
     }
 
-    /// Makes of them what a listener needs. A key store may want a second of a core for its password: that is not the shard's.
+    /// Builds the listener's TLS configuration on a blocking thread, because opening a key store
+    /// can take a second of CPU time.
     ///
     /// # Errors
-    /// The first that cannot be used, in one line.
+    /// Fails at the first file with invalid contents, or if the key does not match the certificate.
     pub async fn open(&self, world: &World, contents: Contents) -> Result<Identity, FilesError> {
         let files = self.clone();
         let opened = world.blocking(move || files.identity(&contents)).await;
@@ -234,7 +237,7 @@ impl Files {
                     verifier.build().map_err(|error| unfit(path, error))?,
                 )
             }
-            _ => return Err(unfit(certificate, "clients need an authority, client-ca")),
+            _ => return Err(unfit(certificate, "client authentication requires client-ca")),
         };
         let mut config = builder.with_single_cert(chain, key).map_err(|error| {
             unfit(key_file, format!("it does not fit the certificate: {error}"))
@@ -242,22 +245,23 @@ impl Files {
         config.ignore_client_order = !self.cipher_suites.is_empty();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         if self.client_auth == ClientAuth::None {
-            // Whoever comes back is spared half of the handshake. A client's certificate would not be looked at again.
+            // Enable session tickets only without client authentication, because a resumed session
+            // would not re-verify the client's certificate.
             config.ticketer =
                 rustls::crypto::ring::Ticketer::new().map_err(|error| unfit(certificate, error))?;
         } else {
             config.send_tls13_tickets = 0;
         }
-        // The keys go to `record`, not out of the process.
+        // The secrets are passed to `record` and never leave the process.
         Ok(Identity(Arc::new(config)))
     }
 }
 
-/// Whom a client believes to be the server that it means, and by what it proves itself if it is asked.
+/// A client's TLS configuration: the trusted CAs and an optional client certificate.
 #[derive(Clone)]
 pub struct Trust {
     pub(super) config: Arc<ClientConfig>,
-    /// What servers must be called, wherever they are; by default the host that is connected to.
+    /// The name that server certificates must have; defaults to the host being connected to.
     pub(super) name: Option<&'static str>,
 }
 
@@ -268,11 +272,12 @@ impl std::fmt::Debug for Trust {
 }
 
 impl Trust {
-    /// Believes servers whose certificates these authorities have signed, and shows a certificate of its own, if there is one,
-    /// with its key. All of it is PEM.
+    /// Builds a client configuration from the CA certificates to trust and an optional (certificate
+    /// chain, private key) pair, each in PEM.
     ///
     /// # Errors
-    /// What is wrong with it, in one line.
+    /// Fails with a one-line message if an input cannot be parsed or the key does not match the
+    /// certificate.
     pub fn new(authorities: &[u8], own: Option<(&[u8], &[u8])>) -> Result<Self, String> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -284,37 +289,39 @@ impl Trust {
                 .with_client_auth_cert(certificates(chain)?, private_key(key)?)
                 .map_err(|error| error.to_string())?,
         };
-        // Nobody keeps tickets.
+        // Session tickets are not stored.
         config.resumption = Resumption::disabled();
         Ok(Self { config: Arc::new(config), name: None })
     }
 }
 
-/// The name in the certificates of all members of a cluster.
+/// The DNS name that every inter-broker certificate must contain.
 pub const MEMBER: &str = "corelog-member";
 
-/// By what the members of a cluster know each other: each has a certificate by an authority that signs for nobody else.
+/// The mutual TLS configuration between the cluster's nodes. Their CA must issue certificates only
+/// to nodes.
 #[derive(Clone)]
 pub struct Members {
-    /// What those who connect are shown; they must show a certificate, too.
+    /// The server configuration, which requires a client certificate.
     pub identity: Identity,
-    /// What is shown when connecting.
+    /// The client configuration.
     pub trust: Trust,
-    /// Whom that certificate is for.
+    /// The node ids that this node's certificate is valid for.
     pub nodes: Nodes,
 }
 
 impl std::fmt::Debug for Members {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Members")
+        formatter.write_str("InterBrokerTls")
     }
 }
 
 impl Members {
-    /// All of it is PEM.
+    /// Builds the inter-broker TLS identity from a CA, a certificate chain and a key, each in PEM.
     ///
     /// # Errors
-    /// What is wrong with it, in one line.
+    /// Fails with a one-line message if an input cannot be parsed or the key does not match the
+    /// certificate.
     pub fn new(authority: &[u8], chain: &[u8], key: &[u8]) -> Result<Self, String> {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots(authority)?), provider());
@@ -353,7 +360,7 @@ fn revocation_lists(pem: &[u8]) -> Result<Vec<CertificateRevocationListDer<'stat
     let found: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(pem).collect();
     let found = found.map_err(|error| error.to_string())?;
     if found.is_empty() {
-        // A file that is half written must not let everybody in again.
+        // Reject an empty file, so that a partially written one does not disable revocation.
         return Err("there is no certificate revocation list in PEM in it".to_owned());
     }
     let mut scopes = BTreeSet::new();

@@ -1,4 +1,5 @@
-//! Both sides of TLS over a simulated network: what one sends the other reads, and who is not trusted is not let in.
+//! Tests TLS over a simulated network: data transfer in both directions and rejection of untrusted
+//! peers.
 
 use std::io::IoSlice;
 use std::net::SocketAddr;
@@ -68,7 +69,7 @@ fn setting(client_auth: ClientAuth) -> Setting {
 }
 
 impl Setting {
-    /// A machine that has the files.
+    /// Creates a simulation whose disk holds the TLS files.
     fn sim(&self, seed: u64) -> Sim {
         let sim = Sim::new(seed);
         let disk = sim.disk(NodeId(0));
@@ -96,7 +97,7 @@ fn with_version(setting: &Setting, version: &'static SupportedProtocolVersion) -
 
 const ADDRESS: ([u8; 4], u16) = ([10, 0, 0, 1], 443);
 
-/// Connects with `trust`; gives what the server and the client found.
+/// Performs a handshake using `trust`. Returns the server's and the client's result.
 fn meet(
     setting: &Setting,
     trust: Trust,
@@ -159,7 +160,7 @@ fn megabytes_go_both_ways_in_every_version() {
                 assert!(all == bytes);
                 let mut slices: Vec<_> = all.chunks(70_000).map(IoSlice::new).collect();
                 open.sender.send(&mut slices).await.unwrap();
-                // The client says that nothing follows.
+                // The client has closed the connection.
                 assert_eq!(open.receiver.read(&mut [0; 10]).await.unwrap(), 0);
             };
             futures_lite::future::zip(server, client).await;
@@ -216,11 +217,11 @@ fn certificates_say_who_is_there() {
     let (server, client) = meet(&required, own(&required.client), "localhost");
     client.unwrap();
     let certificate = server.unwrap().certificate.unwrap();
-    // It has the common name first.
+    // The certificate lists the common name first, so it is printed last.
     assert_eq!(names::subject(&certificate).as_deref(), Some("OU=tests,CN=alice"));
 
     let (server, _) = meet(&required, own(&required.stranger), "localhost");
-    assert!(matches!(server, Err(HandshakeError::Refused(_))), "signed by somebody else");
+    assert!(matches!(server, Err(HandshakeError::Refused(_))), "signed by an untrusted CA");
     let nobody = Trust::new(&required.ca, None).unwrap();
     let (server, _) = meet(&required, nobody.clone(), "localhost");
     assert!(matches!(server, Err(HandshakeError::Refused(_))), "no certificate");
@@ -230,7 +231,7 @@ fn certificates_say_who_is_there() {
     client.unwrap();
     assert!(server.unwrap().certificate.is_none());
     let (_, client) = meet(&requested, nobody, "localhost");
-    assert!(client.is_err(), "another authority's server");
+    assert!(client.is_err(), "the server's CA is not trusted");
     let (_, client) = meet(&requested, Trust::new(&requested.ca, None).unwrap(), "example.com");
     assert!(client.is_err(), "another host");
 }
@@ -244,7 +245,7 @@ fn files_that_cannot_be_used_are_named() {
         let files = &setting.files;
         let complain = async |files: &Files| match files.read(&disk).await {
             Ok(contents) => {
-                files.open(&world, contents).await.err().expect("not taken").to_string()
+                files.open(&world, contents).await.err().expect("the files are rejected").to_string()
             }
             Err(error) => error.to_string(),
         };
@@ -269,7 +270,7 @@ fn whatever_a_stranger_sends_is_refused_and_harms_nobody() {
     let trust = with_version(&setting, &version::TLS13);
     let done = sim.run(|world| async move {
         let identity = setting.identity(&world).await;
-        // The first words of an honest client.
+        // Capture a valid ClientHello.
         let name = ServerName::try_from("localhost").unwrap();
         let client = UnbufferedClientConnection::new(Arc::clone(&trust.config), name).unwrap();
         let mut client = Session::new(Connection::Client(client));
@@ -288,7 +289,7 @@ fn whatever_a_stranger_sends_is_refused_and_harms_nobody() {
         let kafka = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255];
         for strange in [&kafka[..], b"GET / HTTP/1.1\r\n\r\n", &[0; 300], &[22; 300], &[0xff; 9]] {
             let (refused, alert) = attempt(strange);
-            assert!(refused && alert.first() == Some(&21), "{strange:?} is answered by {alert:?}");
+            assert!(refused && alert.first() == Some(&21), "{strange:?} got the response {alert:?}");
         }
         for place in 0..hello.len() {
             let mut changed = hello.clone();
@@ -297,7 +298,7 @@ fn whatever_a_stranger_sends_is_refused_and_harms_nobody() {
                 attempt(&changed);
                 changed[place] ^= bits;
             }
-            assert!(!attempt(&hello[..place]).0, "half a message is no fault");
+            assert!(!attempt(&hello[..place]).0, "a partial message is not an error");
             attempt(&[&hello[..place], &hello[..]].concat());
         }
     });

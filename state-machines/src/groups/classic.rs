@@ -1,13 +1,13 @@
-//! One classic group as a value: who its members are, and how they come to a generation together.
+//! The state machine of a classic group: membership, and the rebalance that starts each generation.
 //!
-//! The machine does nothing by itself. It is told what arrived and what time it is, and gives back what must happen:
-//! answers to those who wait, and records to be written. It reads no clock, draws no number and never waits.
+//! The state machine is pure. It receives requests and the current time, and returns actions:
+//! responses to send and records to write. It reads no clock, uses no randomness and never blocks.
 //!
 //! ```text
-//!            join                 all joined, or time is up          the leader's shares are on disk
+//!            join                 all joined, or timeout           leader's assignment is written
 //!   Empty ────────▶ PreparingRebalance ────────▶ CompletingRebalance ────────▶ Stable
 //!     ▲                  │  ▲                          │                         │
-//!     └── nobody left ───┘  └──────── join, leave, silence, changed requests ◀─────┘
+//!     └── no members ────┘  └──── join, leave, session timeout, new metadata ◀───┘
 //! ```
 
 use std::collections::BTreeMap;
@@ -34,36 +34,38 @@ pub use member::{Described, Member, Protocol};
 pub use migrate::{Moving, MovingMember};
 pub use sync::{Sync, Synced};
 
-/// Somebody who waits for an answer, by a number that the caller chose.
+/// Identifies a pending request. The caller chooses the number.
 pub type Asker = u64;
 
-/// A new member that gets no answer for so long is given up: its client has asked again or is gone.
+/// A new member whose join is pending for this long is removed: its client has retried or
+/// disconnected.
 const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(300);
 
-/// The rules that are the same for all groups.
+/// Configuration shared by all classic groups.
 #[derive(Debug, Clone)]
 pub struct Rules {
-    /// How long a new group waits for more members.
+    /// How long an empty group waits for more members before its first rebalance
+    /// (`group.initial.rebalance.delay.ms`).
     pub initial_delay: Duration,
-    /// How many members a group may have.
+    /// The maximum number of members in a group.
     pub size_max: usize,
 }
 
-/// Where a group stands.
+/// The state of a classic group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// Its members are to join anew.
+    /// The group is waiting for its members to rejoin.
     PreparingRebalance,
-    /// Its members have joined and wait for their shares.
+    /// The members have joined and are waiting for their assignments.
     CompletingRebalance,
-    /// Every member has its share.
+    /// The assignment of the current generation is stored and available to every member.
     Stable,
 }
 
 impl State {
-    /// Kafka's word for it.
+    /// Returns Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -74,36 +76,37 @@ impl State {
     }
 }
 
-/// What must happen, in this order.
+/// An effect that the caller must perform. Actions must be performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Answer a join.
+    /// Send a JoinGroup response.
     Joined(Asker, Joined),
-    /// Answer a sync.
+    /// Send a SyncGroup response.
     Synced(Asker, Synced),
-    /// Write this value under the group's key, and say what became of it with [`Classic::written`].
+    /// Write this value under the group's key, and report the outcome with
+    /// [`ClassicGroup::on_write_complete`].
     Write(u64, Vec<u8>),
 }
 
-/// Who a request says it comes from.
+/// The member identity that a request presents.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim<'a> {
     pub member_id: &'a str,
     pub instance_id: Option<&'a str>,
 }
 
-/// What waits for a record to be on disk.
+/// The operation that is waiting for a record to be committed.
 #[derive(Debug)]
 enum Writing {
-    /// The shares of a generation.
+    /// The assignments of a generation.
     Shares { generation: i32, shares: BTreeMap<Rc<str>, Bytes> },
-    /// A static member came back under a new id; this is what it is told.
+    /// A static member rejoined under a new member ID; `response` is sent once the write completes.
     Replaced { asker: Asker, answer: Joined },
-    /// Nobody waits.
+    /// No request is waiting for this write.
     Nothing,
 }
 
-/// A classic group.
+/// A group that uses the classic rebalance protocol (JoinGroup and SyncGroup).
 #[derive(Debug)]
 pub struct Classic {
     rules: Rc<Rules>,
@@ -114,27 +117,27 @@ pub struct Classic {
     generation: i32,
     leader: Option<Rc<str>>,
     members: BTreeMap<Rc<str>, Member>,
-    /// Static members by their name.
+    /// Maps the `group.instance.id` of each static member to its member ID.
     statics: BTreeMap<Rc<str>, Rc<str>>,
-    /// Ids that were given out and have not joined yet, and until when they may.
+    /// Member IDs that were issued but have not joined yet, with their deadlines.
     pending: BTreeMap<Rc<str>, Nanos>,
-    /// The rebalance under way began with an empty group, so it waits for more members.
+    /// The current rebalance started from an empty group, so it waits for more members.
     is_initial: bool,
-    /// A member came while the first rebalance waited.
+    /// A member joined during the initial rebalance delay.
     newcomer: bool,
-    /// When the joining ends, and how much longer the first rebalance may wait beyond.
+    /// The end of the join phase, and the time by which the initial rebalance may still extend it.
     join_until: Option<Nanos>,
     join_more: Duration,
-    /// When members that have not fetched their shares are given up.
+    /// When members that have not sent SyncGroup are removed.
     sync_until: Option<Nanos>,
     writes: BTreeMap<u64, Writing>,
     next_write: u64,
-    /// Nothing can become due before; see [`Self::wake_at`].
+    /// A lower bound on the next deadline; see [`Self::wake_at`].
     wake_at: Nanos,
 }
 
 impl Classic {
-    /// A group without members.
+    /// Creates an empty group.
     pub fn new(rules: Rc<Rules>, now: Now) -> Self {
         Self {
             rules,
@@ -158,22 +161,22 @@ impl Classic {
         }
     }
 
-    /// Where it stands.
+    /// Returns the group's state.
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Since when, in wall time.
+    /// Returns when the group entered its current state, in milliseconds since the Unix epoch.
     pub fn state_since_ms(&self) -> i64 {
         self.state_since_ms
     }
 
-    /// What kind of group it is, once anybody has said so.
+    /// Returns the protocol type, such as `consumer`, or `None` if no member has ever joined.
     pub fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
-    /// Whether nobody is in it, waits to be, or waits for the disk.
+    /// Whether the group has no members, no pending members and no writes in progress.
     pub fn is_idle(&self) -> bool {
         self.state == State::Empty
             && self.members.is_empty()
@@ -181,12 +184,13 @@ impl Classic {
             && self.writes.is_empty()
     }
 
-    /// Nothing becomes due before this moment. It may be earlier than anything that is due.
+    /// Returns when [`Self::tick`] must next be called. This may be earlier than the next actual
+    /// deadline.
     pub fn wake_at(&self) -> Nanos {
         self.wake_at
     }
 
-    /// Time has passed.
+    /// Processes all deadlines that have expired by `now`.
     pub fn tick(&mut self, now: Now, out: &mut Vec<Action>) {
         if now.at < self.wake_at {
             return;
@@ -217,7 +221,7 @@ impl Classic {
         self.wake_at = self.next_due();
     }
 
-    /// A member says that it lives.
+    /// Handles a Heartbeat request: validates the member and renews its session.
     pub fn heartbeat(&mut self, now: Now, claim: Claim<'_>, generation: i32) -> ErrorCode {
         if let Err(code) = self.check(claim) {
             return code;
@@ -238,10 +242,11 @@ impl Classic {
         }
     }
 
-    /// Whether offsets may be committed in this name, -1 being the generation of one who is no member.
+    /// Validates an offset commit. Clients that are not group members use generation -1.
     ///
     /// # Errors
-    /// What Kafka answers.
+    /// As in Kafka: the member is unknown or fenced, the generation is wrong, or the group is
+    /// waiting for its assignment.
     pub fn check_commit(
         &mut self,
         now: Now,
@@ -252,7 +257,7 @@ impl Classic {
             return Ok(());
         }
         if generation < 0 && claim.member_id.is_empty() && claim.instance_id.is_none() {
-            // While there are members, only they may.
+            // Only members may commit while the group is not empty.
             return Err(ErrorCode::UnknownMemberId);
         }
         self.check(claim)?;
@@ -266,7 +271,7 @@ impl Classic {
         Ok(())
     }
 
-    /// A record that was to be written is on disk, or could not be written.
+    /// Handles the outcome of an [`Action::Write`].
     pub fn written(
         &mut self,
         now: Now,
@@ -281,7 +286,7 @@ impl Classic {
             Some(Writing::Replaced { asker, answer }) => {
                 let stands = self.state == State::Stable && answer.generation == self.generation;
                 let outcome = match outcome {
-                    // What it was to be told is no longer so.
+                    // The prepared response is stale: a rebalance has started since.
                     Ok(()) if !stands => Err(ErrorCode::RebalanceInProgress),
                     outcome => outcome,
                 };
@@ -295,7 +300,7 @@ impl Classic {
         }
     }
 
-    /// Whether the claim is a member's.
+    /// Checks that `identity` belongs to a current member that has not been fenced.
     fn check(&self, claim: Claim<'_>) -> Result<(), ErrorCode> {
         if let Some(instance) = claim.instance_id {
             match self.statics.get(instance) {
@@ -341,7 +346,7 @@ impl Classic {
                 State::PreparingRebalance => true,
                 State::CompletingRebalance | State::Stable => is_led && self.protocol.is_some(),
             },
-            "{state:?} with {} members, led: {is_led}",
+            "{state:?} with {} members, has leader: {is_led}",
             self.members.len()
         );
         self.state = state;

@@ -1,24 +1,28 @@
-//! One KIP-848 group as a value: its members tell what they read, and the group itself shares the partitions out.
+//! The state machine of a consumer group (KIP-848): members send their subscriptions, and the group
+//! coordinator assigns the partitions.
 //!
-//! Like [`super::classic`] it does nothing by itself: it is told what arrived and what time it is, and gives back what
-//! must happen. Three epochs tell how far everybody has come:
+//! Like [`super::classic`] it is pure: it receives requests and the current time, and returns
+//! actions. Three epochs track the progress of a rebalance:
 //!
 //! ```text
-//! group epoch     rises with every change of members, subscriptions or topics
+//! group epoch     incremented when members, subscriptions or topic metadata change
 //!   ▼ assign
-//! target epoch    for which group epoch it was worked out who shall hold what
-//!   ▼ reconcile, each member at its own heartbeats
-//! member epoch    which target the member has reached: what it must give up is given up, what is free is given to it
+//! target epoch    the group epoch for which the target assignment was computed
+//!   ▼ reconcile, each member on its own heartbeats
+//! member epoch    the target that the member has reached by revoking and receiving partitions
 //! ```
 //!
-//! A partition has one owner at most: it is free for the next only when its owner has said that it holds it no more. So
-//! a member that joins takes partitions from others one by one, and nobody else stops reading.
+//! A partition has at most one owner. It is reassigned only after its owner has acknowledged the
+//! revocation. A joining member therefore takes over partitions incrementally, while the other
+//! members keep consuming.
 //!
-//! Members of the classic protocol may be in it as well ([`classic_members`]): they join and fetch what they may read
-//! instead of being told by heartbeats, and the epoch that they have reached is their generation.
+//! The group may also contain members that use the classic protocol ([`classic_members`]). They
+//! receive their assignment through JoinGroup and SyncGroup instead of heartbeats, and their member
+//! epoch serves as their generation.
 //!
-//! What changes is written as records, one write at a time; an answer waits until everything that it rests on is on
-//! disk. If a write fails, those who wait are refused, and the next write carries its changes again.
+//! Changes are written as records, one write at a time. A response is sent only after all changes
+//! it depends on are committed. If a write fails, the pending requests fail, and the next write
+//! includes its changes again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -51,33 +55,33 @@ pub use subscription::{Topics, compile_expression, hash};
 
 use member::Member;
 
-/// Partitions, in order.
+/// A sorted set of topic partitions.
 pub type Partitions = BTreeSet<TopicPartition>;
 
-/// After a write that failed the next is tried so much later, if nobody asks before.
+/// Delay before retrying a failed write, unless a request triggers the retry earlier.
 const WRITE_AGAIN: Duration = Duration::from_secs(5);
 
-/// The rules that are the same for all groups.
+/// Configuration shared by all consumer groups.
 #[derive(Debug, Clone)]
 pub struct Rules {
-    /// A member that is silent for longer is dead.
+    /// A member that sends no heartbeat for this long is removed.
     pub session: Duration,
-    /// How often members shall be heard from.
+    /// The interval at which members should send heartbeats.
     pub interval: Duration,
-    /// How many members a group may have.
+    /// The maximum number of members in a group.
     pub size_max: usize,
-    /// The assignors that members may choose; the first counts if nobody does.
+    /// The assignors that members may select. The first is the default.
     pub assignors: Vec<Assignor>,
 }
 
-/// Why a member is not served.
+/// The error code and message with which a group request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
     pub code: ErrorCode,
     pub message: &'static str,
 }
 
-/// What a member is told.
+/// The content of a ConsumerGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     pub code: ErrorCode,
@@ -85,12 +89,12 @@ pub struct Told {
     pub member_id: String,
     pub epoch: i32,
     pub interval: Duration,
-    /// What it may read, if it has to be told.
+    /// The member's assignment, or `None` if it does not need to be sent.
     pub assignment: Option<Partitions>,
 }
 
 impl Told {
-    /// It is not served.
+    /// Creates an error response.
     pub fn refused(refusal: Refusal) -> Self {
         Self {
             code: refusal.code,
@@ -109,21 +113,21 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// The answer to a member, as its protocol has it.
+/// A response to a member, in the member's protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// To a heartbeat of the new protocol.
+    /// A ConsumerGroupHeartbeat or ShareGroupHeartbeat response.
     Told(Told),
-    /// To a join of the classic one.
+    /// A JoinGroup response to a classic member.
     Joined(Joined),
-    /// To a member of the classic one that fetches what it may read.
+    /// A SyncGroup response to a classic member.
     Synced(Synced),
-    /// To a heartbeat of Kafka Streams.
+    /// A StreamsGroupHeartbeat response.
     Streams(Box<streams::Told>),
 }
 
 impl Reply {
-    /// The same question is refused.
+    /// Returns an error response of the same type.
     fn refused(&self, code: ErrorCode) -> Self {
         match self {
             Self::Told(_) => Self::Told(Told::refused(code.into())),
@@ -134,30 +138,31 @@ impl Reply {
     }
 }
 
-/// What must happen, in this order.
+/// An effect that the caller must perform. Actions must be performed in order.
 #[derive(Debug)]
 pub enum Action {
-    /// Answer a member.
+    /// Send a response to a member.
     Tell(Asker, Reply),
-    /// Write these records together, and say what became of them with [`Consumer::written`].
+    /// Write these records atomically, and report the outcome with
+    /// [`ConsumerGroup::on_write_complete`].
     Write(u64, Records),
 }
 
-/// Where a group stands.
+/// The state of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// What its members shall hold is to be worked out.
+    /// The target assignment has not been computed for the current group epoch.
     Assigning,
-    /// Some members do not hold yet what they shall.
+    /// Some members have not reached their target assignment yet.
     Reconciling,
-    /// All do.
+    /// All members have reached their target assignment.
     Stable,
 }
 
 impl State {
-    /// Kafka's word for it.
+    /// Returns Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -168,17 +173,18 @@ impl State {
     }
 }
 
-/// What the log does not know yet: which records are out of date.
+/// The group's records that are out of date in the log and must be rewritten.
 #[derive(Debug, Default)]
 struct Marks {
-    /// A classic group's record stands under this name and must go.
+    /// The log has a classic group's record under this group ID, which must be deleted.
     classic: bool,
     group: bool,
     target: bool,
     members: BTreeMap<Rc<str>, MemberMarks>,
 }
 
-/// The three records of one member.
+/// Which of a member's three records are out of date: metadata, target assignment and current
+/// assignment.
 #[derive(Debug, Default, Clone, Copy)]
 struct MemberMarks {
     description: bool,
@@ -208,7 +214,7 @@ impl Marks {
     }
 }
 
-/// A write under way, and who is told what when it is done.
+/// A write in progress, and the responses to send when it completes.
 #[derive(Debug)]
 struct Writing {
     write: u64,
@@ -216,40 +222,42 @@ struct Writing {
     waiting: Vec<(Asker, Reply)>,
 }
 
-/// A KIP-848 group.
+/// A consumer group (KIP-848).
 #[derive(Debug)]
 pub struct Consumer {
     id: Rc<str>,
     rules: Rc<Rules>,
-    /// Since when it has no members, in wall time.
+    /// When the group became empty, in milliseconds since the Unix epoch.
     empty_since_ms: i64,
     epoch: i32,
     target_epoch: i32,
-    /// Of the topics that are read and their partitions; 0 if there are none.
+    /// A hash of the subscribed topics and their partition counts; 0 if there are none.
     fingerprint: i64,
     members: BTreeMap<Rc<str>, Member>,
-    /// Static members by their name.
+    /// Maps the `group.instance.id` of each static member to its member ID.
     statics: BTreeMap<Rc<str>, Rc<str>>,
-    /// Who holds each partition, or has not said yet that it holds it no more.
+    /// The owner of each partition. A member remains the owner until it acknowledges the
+    /// revocation.
     owners: BTreeMap<TopicPartition, Rc<str>>,
-    /// The regular expressions of the members, and what they found.
+    /// The regular expressions that members subscribe to, and the topics that each matches.
     expressions: BTreeMap<Rc<str>, Found>,
-    /// The topics as they were when the group last looked at them.
+    /// The version of the topic metadata that the group last checked.
     seen: Option<i64>,
-    /// Expressions are not tried on new topics before this moment.
+    /// The earliest time at which regular expressions are resolved again.
     find_again: Nanos,
     unwritten: Marks,
     writing: Option<Writing>,
-    /// Who is told what once all of the above is on disk.
+    /// Responses to send once the changes in `dirty` and `writing` are committed.
     waiting: Vec<(Asker, Reply)>,
     next_write: u64,
     write_again: Option<Nanos>,
-    /// Nothing can become due before; see [`Self::wake_at`].
+    /// A lower bound on the next deadline; see [`Self::wake_at`].
     wake_at: Nanos,
 }
 
 impl Consumer {
-    /// A group without members. It may take the place of a classic one whose record stands in the log.
+    /// Creates an empty group. `was_classic` means that it replaces a classic group whose record is
+    /// still in the log.
     pub fn new(id: Rc<str>, rules: Rc<Rules>, was_classic: bool, now: Now) -> Self {
         Self {
             id,
@@ -273,7 +281,7 @@ impl Consumer {
         }
     }
 
-    /// Where it stands.
+    /// Returns the group's state.
     pub fn state(&self) -> State {
         if self.members.is_empty() {
             State::Empty
@@ -286,22 +294,25 @@ impl Consumer {
         }
     }
 
-    /// Since when it has had no members, in wall time, if it has none.
+    /// Returns when the group became empty, in milliseconds since the Unix epoch. Meaningful only
+    /// for an empty group.
     pub fn empty_since_ms(&self) -> i64 {
         self.empty_since_ms
     }
 
-    /// Whether nobody is in it or waits for the disk, so that it may be forgotten.
+    /// Whether the group has no members and no pending writes or responses, so that it can be
+    /// deleted.
     pub fn is_idle(&self) -> bool {
         self.members.is_empty() && self.writing.is_none() && self.waiting.is_empty()
     }
 
-    /// Nothing becomes due before this moment. It may be earlier than anything that is due.
+    /// Returns when [`Self::tick`] must next be called. This may be earlier than the next actual
+    /// deadline.
     pub fn wake_at(&self) -> Nanos {
         self.wake_at
     }
 
-    /// Time has passed.
+    /// Removes members whose deadlines have expired, and retries a failed write.
     pub fn tick(&mut self, now: Now, out: &mut Vec<Action>) {
         if now.at < self.wake_at {
             return;
@@ -326,12 +337,13 @@ impl Consumer {
         self.wake_at = self.next_due();
     }
 
-    /// Whether offsets of these partitions may be committed in this name; a negative epoch is one who is no member. A member
-    /// that has not heard of its new epoch yet may speak for what it has kept (KIP-1251). Nothing stands for a partition that
-    /// nobody knows.
+    /// Validates an offset commit for `partitions`, in which `None` is an unknown partition.
+    /// Non-members use a negative epoch. A member with a stale epoch may commit for partitions that
+    /// it has owned continuously since that epoch (KIP-1251).
     ///
     /// # Errors
-    /// What Kafka answers.
+    /// As in Kafka: `UnknownMemberId`, `StaleMemberEpoch`, or `IllegalGeneration` for a classic
+    /// member.
     pub fn check_commit(
         &self,
         member_id: &str,
@@ -351,10 +363,12 @@ impl Consumer {
         checked
     }
 
-    /// Whether offsets may be asked for in this name; who gives none may always.
+    /// Validates an offset fetch. A request with no member ID and a negative epoch is always
+    /// allowed.
     ///
     /// # Errors
-    /// What Kafka answers.
+    /// As in Kafka: `UnknownMemberId`, `StaleMemberEpoch`, or `IllegalGeneration` for a classic
+    /// member.
     pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         match member_id {
             None if epoch < 0 => Ok(()),
@@ -371,12 +385,13 @@ impl Consumer {
         }
     }
 
-    /// Whether this member speaks the classic protocol, and knows no codes of the new one.
+    /// Whether the member uses the classic protocol, and so does not understand KIP-848 error
+    /// codes.
     pub fn is_classic(&self, member_id: &str) -> bool {
         self.members.get(member_id).is_some_and(|member| member.classic.is_some())
     }
 
-    /// Records that were to be written are on disk, or could not be written.
+    /// Handles the outcome of an [`Action::Write`].
     pub fn written(
         &mut self,
         now: Now,
@@ -391,7 +406,7 @@ impl Consumer {
                 self.flush(out);
             }
             Err(code) => {
-                // What those behind were to be told rests on these changes, too.
+                // The responses queued behind this write depend on its changes too.
                 let refused = writing.waiting.into_iter().chain(self.waiting.drain(..));
                 out.extend(refused.map(|(asker, reply)| Action::Tell(asker, reply.refused(code))));
                 self.unwritten.add(writing.marks);
@@ -402,7 +417,7 @@ impl Consumer {
         }
     }
 
-    /// Writes what has changed, or tells those who wait if there is nothing to write.
+    /// Writes the dirty records, or sends the pending responses if there are none.
     fn flush(&mut self, out: &mut Vec<Action>) {
         if self.writing.is_some() {
             return;
@@ -420,13 +435,13 @@ impl Consumer {
         out.push(Action::Write(write, lines));
     }
 
-    /// A change that others must hear of.
+    /// Increments the group epoch, which triggers a new target assignment.
     fn raise_epoch(&mut self) {
         self.epoch = self.epoch.saturating_add(1);
         self.unwritten.group = true;
     }
 
-    /// A member is gone, and what it held is free.
+    /// Removes a member and releases its partitions.
     fn remove(&mut self, now: Now, id: &str) {
         let Some((id, member)) = self.members.remove_entry(id) else { return };
         for partition in member.assigned.iter().chain(&member.revoking) {

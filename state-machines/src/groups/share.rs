@@ -1,9 +1,10 @@
-//! A share group's members as a value: who is in it, and which partitions each of them reads (KIP-932).
+//! The membership state machine of a share group (KIP-932): its members and their assigned
+//! partitions.
 //!
-//! Any number of members may read a partition, so nobody has to give one up before another gets it: what a member is told
-//! counts at once. Members are not written down either. After a restart, or with another home, they are unknown; they join
-//! again by themselves with their next heartbeat, and what they have in flight stays theirs. What is written is that the group
-//! exists, and of which topics it has read.
+//! Any number of members may consume a partition, so there is no revocation and an assignment takes
+//! effect immediately. Members are not persisted. After a restart or a coordinator change they are
+//! unknown; they rejoin on their next heartbeat and keep their acquired records. Only the group's
+//! existence and the topics it has consumed are written to the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,7 +26,8 @@ use crate::{Now, Records};
 
 mod assign;
 
-/// A heartbeat. What is `None` has not changed.
+/// A ShareGroupHeartbeat request, as input to the state machine. Fields that are `None` are
+/// unchanged.
 #[derive(Debug, Clone)]
 pub struct ShareBeat {
     pub member_id: Rc<str>,
@@ -34,11 +36,11 @@ pub struct ShareBeat {
     pub client_id: Rc<str>,
     pub client_host: Rc<str>,
     pub names: Option<Vec<Rc<str>>>,
-    /// A member that is silent for longer is dead.
+    /// A member that sends no heartbeat for this long is removed.
     pub session: Duration,
-    /// How often members shall be heard from.
+    /// The interval at which members should send heartbeats.
     pub interval: Duration,
-    /// How many members the group may have.
+    /// The maximum number of members in the group.
     pub size_max: usize,
 }
 
@@ -48,16 +50,18 @@ struct Member {
     client_id: Rc<str>,
     client_host: Rc<str>,
     names: Vec<Rc<str>>,
-    /// Who came earlier keeps more of what it has when others come.
+    /// The member's position in join order. Earlier members keep more of their partitions when
+    /// others join.
     joined: u64,
     epoch: i32,
-    /// The answer with the newer one may have been lost.
+    /// The previous member epoch, still accepted because the response with the new epoch may have
+    /// been lost.
     previous_epoch: i32,
     assigned: Partitions,
     deadline: Nanos,
 }
 
-/// A member as it is described.
+/// A member as reported by ShareGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharePerson {
     pub id: String,
@@ -69,25 +73,25 @@ pub struct SharePerson {
     pub assigned: Partitions,
 }
 
-/// See the module.
+/// A share group (KIP-932). See the module documentation.
 #[derive(Debug)]
 pub struct ShareGroup {
     id: Rc<str>,
-    /// Rises with every change of members, subscriptions or topics.
+    /// The group epoch, incremented when the membership or the assignment changes.
     epoch: i32,
     members: BTreeMap<Rc<str>, Member>,
     joined: u64,
     /// The version of the metadata for which all partitions were shared out.
     seen: Option<i64>,
-    /// The topics of which the group has read, and how many partitions they had.
+    /// The name and partition count of each topic that the group has consumed.
     read: BTreeMap<TopicId, (Rc<str>, u32)>,
     /// Whether the start offsets of added partitions are being written.
     is_initializing: bool,
-    /// What is known above is not written yet.
+    /// The group has changes that are not written yet.
     unwritten: bool,
-    /// Writes so far.
+    /// The number of writes issued so far, which is also the ID of the last one.
     writes: u64,
-    /// Answers that wait for a write.
+    /// Pending responses, each with the ID of the write it waits for.
     waiting: Vec<(u64, Asker, Told)>,
     wake_at: Nanos,
 }
@@ -124,7 +128,7 @@ fn partitions_of(topic: TopicId, indexes: Range<u32>) -> impl Iterator<Item = To
 }
 
 impl ShareGroup {
-    /// A group that nobody has heard of.
+    /// Creates an empty group that has not been written yet.
     pub fn new(id: Rc<str>) -> Self {
         Self {
             id,
@@ -141,7 +145,7 @@ impl ShareGroup {
         }
     }
 
-    /// A member joins, lives, tells what has changed, or goes.
+    /// Handles a ShareGroupHeartbeat request.
     pub fn heartbeat(
         &mut self,
         now: Now,
@@ -212,7 +216,7 @@ impl ShareGroup {
                 message: "The share group member epoch does not match.",
             });
         }
-        // Who has not heard of its epoch has not heard of its partitions, either.
+        // A member that missed its new epoch also missed its assignment.
         let mut must_tell = joins || beat.epoch != member.epoch;
         member.deadline = now.at + beat.session;
         self.wake_at = self.wake_at.min(member.deadline);
@@ -244,7 +248,7 @@ impl ShareGroup {
         })
     }
 
-    /// Works out who reads what; a new epoch begins if that changes anything.
+    /// Recomputes the assignment, and increments the group epoch if it changed.
     fn share_out(&mut self, topics: &dyn Topics) {
         self.seen = self.added_partitions(topics).is_empty().then(|| topics.version());
         let assignable = AssignableTopics { topics, read: &self.read };
@@ -272,7 +276,7 @@ impl ShareGroup {
         }
     }
 
-    /// Members that were silent for too long are gone.
+    /// Removes members whose session has expired.
     pub fn tick(&mut self, now: Now, topics: &dyn Topics) {
         let before = self.members.len();
         self.members.retain(|_, member| member.deadline > now.at);
@@ -283,7 +287,7 @@ impl ShareGroup {
         self.wake_at = deadlines.min().unwrap_or(Nanos::MAX);
     }
 
-    /// What became of a write.
+    /// Handles the outcome of an [`Action::Write`] and sends the responses that waited for it.
     pub fn written(&mut self, write: u64, outcome: Result<(), ErrorCode>, out: &mut Vec<Action>) {
         self.unwritten |= outcome.is_err();
         let told = self.waiting.extract_if(.., |(wanted, ..)| *wanted <= write);
@@ -296,22 +300,22 @@ impl ShareGroup {
         }
     }
 
-    /// Whether nobody is in it or waits for the disk.
+    /// Whether the group has no members and no pending responses.
     pub fn is_idle(&self) -> bool {
         self.members.is_empty() && self.waiting.is_empty()
     }
 
-    /// When [`Self::tick`] has something to do.
+    /// Returns when [`Self::tick`] must next be called.
     pub const fn wake_at(&self) -> Nanos {
         self.wake_at
     }
 
-    /// Kafka's word for where it stands.
+    /// Returns Kafka's name for the group's state.
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
 
-    /// Its epoch and its members.
+    /// Returns the group epoch and a description of each member.
     pub fn describe(&self) -> (i32, Vec<SharePerson>) {
         let text = |text: &Rc<str>| text.as_ref().to_owned();
         let one = |(id, member): (&Rc<str>, &Member)| SharePerson {
@@ -326,12 +330,12 @@ impl ShareGroup {
         (self.epoch, self.members.iter().map(one).collect())
     }
 
-    /// Whether a member reads a topic.
+    /// Whether any member subscribes to `topic`.
     pub fn is_subscribed(&self, topic: &str) -> bool {
         self.members.values().any(|member| member.names.iter().any(|name| **name == *topic))
     }
 
-    /// The partitions of which the group has read.
+    /// Returns all partitions of the topics that the group has consumed.
     pub fn places(&self) -> Vec<TopicPartition> {
         self.read.iter().flat_map(|(topic, (_, known))| partitions_of(*topic, 0..*known)).collect()
     }
@@ -371,7 +375,8 @@ impl ShareGroup {
         }
     }
 
-    /// The group has read of these topics as well, or has never read of one.
+    /// Adds a topic to the group's initialized topics, or removes it if `topic` is `None`. Returns
+    /// the records to write.
     pub fn set_read(&mut self, id: TopicId, topic: Option<(Rc<str>, u32)>) -> Records {
         match topic {
             // Partitions that were added to a known topic still need their start offsets.
@@ -408,19 +413,20 @@ impl ShareGroup {
         lines
     }
 
-    /// Takes back what the log has of it.
+    /// Adds tombstones for the group's records.
     ///
     /// # Errors
-    /// A name is longer than a record can carry; but then none was written.
+    /// The group ID is too long for the record format, in which case no record was ever written for
+    /// it.
     pub fn take_back(&self, lines: &mut Records) -> Result<(), EncodeError> {
         lines.tombstone(&GroupKey::SharePartitions { group: &self.id })?;
         lines.tombstone(&GroupKey::ShareGroup { group: &self.id })
     }
 
-    /// Takes in one record of the log.
+    /// Applies one record from the log.
     ///
     /// # Errors
-    /// The value is not what its key says.
+    /// The value cannot be decoded as the type that its key specifies.
     pub fn replay(&mut self, about: GroupKey<'_>, value: &[u8]) -> Result<(), DecodeError> {
         self.unwritten = false;
         if matches!(about, GroupKey::ShareGroup { .. }) {

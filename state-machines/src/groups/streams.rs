@@ -1,15 +1,17 @@
-//! One group of Kafka Streams as a value (KIP-1071): its members tell what their application is made of, and the group shares
-//! the work out.
+//! The state machine of a streams group (KIP-1071): members send their application's topology, and
+//! the group coordinator assigns tasks.
 //!
-//! Like [`super::consumer`] it does nothing by itself, and the same three epochs tell how far everybody has come. What is
-//! shared out are *tasks*: each part of the application has one for each partition of the topics that it reads. A member works
-//! on a task, or keeps a copy of its state for the day on which somebody else must. A task is worked on by one member at most,
-//! and its state is in one directory of a process only once, so a task moves when its old owner has said that it has let go.
+//! Like [`super::consumer`] it is pure, and the same three epochs track the progress of a
+//! rebalance. Each subtopology has one *task* per partition of its source topics. A member either
+//! runs a task (active) or maintains a copy of its state for failover (standby). A task is active
+//! on at most one member, and a process can hold a task's state only once, so a task moves only
+//! after its previous owner has acknowledged the revocation.
 //!
-//! The topics by which an application passes records on to itself, and those that its state is written to, are made by the
-//! broker that is asked: the answer to a heartbeat names them ([`Told::missing`]).
+//! Repartition and changelog topics are created by the broker that receives the heartbeat; the
+//! heartbeat's result lists them ([`StreamsHeartbeatResult::missing`]).
 //!
-//! What changes is written as records, one write at a time; an answer waits until everything that it rests on is on disk.
+//! Changes are written as records, one write at a time. A response is sent only after all changes
+//! it depends on are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -41,25 +43,25 @@ pub use join::Beat;
 pub use tasks::{Tasks, from_ids, to_ids};
 pub use topology::Topology;
 
-/// After a write that failed the next is tried so much later, if nobody asks before.
+/// Delay before retrying a failed write, unless a request triggers the retry earlier.
 const WRITE_AGAIN: Duration = Duration::from_secs(5);
 
-/// What counts for one group.
+/// The effective configuration of one streams group.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
-    /// A member that is silent for longer is dead.
+    /// A member that sends no heartbeat for this long is removed.
     pub session: Duration,
-    /// How often members shall be heard from.
+    /// The interval at which members should send heartbeats.
     pub interval: Duration,
-    /// How long a new group waits for more members.
+    /// How long a new group waits for more members before its first assignment.
     pub delay: Duration,
-    /// How many copies of each state there shall be beside the one that is worked with.
+    /// The number of standby replicas for each stateful task.
     pub copies: usize,
-    /// How many members the group may have.
+    /// The maximum number of members in the group.
     pub size_max: usize,
 }
 
-/// What members are to know of their group, by Kafka's numbers.
+/// The status codes of a StreamsGroupHeartbeat response, with Kafka's numeric values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
     /// The member has an older topology than the group.
@@ -67,13 +69,13 @@ pub enum Obstacle {
     MissingSourceTopics = 1,
     IncorrectlyPartitionedTopics = 2,
     MissingInternalTopics = 3,
-    /// A member wants the whole application to stop.
+    /// A member has requested a shutdown of the whole application.
     ShutdownApplication = 4,
-    /// The group waits for more members.
+    /// The initial rebalance delay has not elapsed.
     AssignmentDelayed = 5,
 }
 
-/// The same with what a human is told.
+/// A status code with a human-readable explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     pub code: Obstacle,
@@ -81,26 +83,26 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether the application's own topics are still to be made.
+    /// Whether the status reports internal topics that have yet to be created.
     pub fn is_about_missing_topics(&self) -> bool {
         self.code == Obstacle::MissingInternalTopics
     }
 }
 
-/// Partitions of topics, by their names.
+/// Partition indexes, grouped by topic name.
 pub type Places = Vec<(Arc<str>, Vec<i32>)>;
 
-/// What can be asked for at one address.
+/// The partitions that can be queried at one Interactive Queries endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub address: (String, u16),
-    /// What is worked on there.
+    /// The source partitions of the endpoint's active tasks.
     pub active: Places,
-    /// Of what there is a copy.
+    /// The source partitions of the endpoint's standby tasks.
     pub standby: Places,
 }
 
-/// What a member is told.
+/// The content of a StreamsGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     pub code: ErrorCode,
@@ -109,17 +111,17 @@ pub struct Told {
     pub epoch: i32,
     pub interval: Duration,
     pub statuses: Vec<Status>,
-    /// What it shall hold, if it has to be told.
+    /// The member's assigned tasks, or `None` if they do not need to be sent.
     pub tasks: Option<Tasks>,
     pub endpoints_epoch: i32,
-    /// Who can be asked for what, if the member does not know that yet.
+    /// The partitions of each endpoint, or `None` if the member's copy is current.
     pub endpoints: Option<Vec<Endpoint>>,
-    /// Topics that must be made before anybody can work.
+    /// Internal topics that must be created before tasks can be assigned.
     pub missing: Vec<NewTopic>,
 }
 
 impl Told {
-    /// It is not served.
+    /// Creates an error response.
     pub fn refused(refusal: Refusal) -> Self {
         Self {
             code: refusal.code,
@@ -136,7 +138,7 @@ impl Told {
     }
 }
 
-/// A write under way, and who is told what when it is done.
+/// A write in progress, and the responses to send when it completes.
 #[derive(Debug)]
 struct Writing {
     write: u64,
@@ -144,45 +146,45 @@ struct Writing {
     waiting: Vec<(Asker, Told)>,
 }
 
-/// See the module.
+/// A streams group (KIP-1071). See the module documentation.
 #[derive(Debug)]
 pub struct Streams {
     id: Rc<str>,
-    /// Since when it has no members, in wall time.
+    /// When the group became empty, in milliseconds since the Unix epoch.
     empty_since_ms: i64,
     epoch: i32,
     target_epoch: i32,
     topology: Option<Topology>,
-    /// What follows from the topology with the topics as they were when the group last looked.
+    /// The topology, configured against the topic metadata that the group last checked.
     layout: Layout,
-    /// Of that layout.
+    /// The hash of `layout`.
     fingerprint: i64,
-    /// The version of the metadata at which it last looked.
+    /// The version of the topic metadata that the group last checked.
     seen: Option<i64>,
-    /// See [`Rules::copies`].
+    /// See [`StreamsGroupConfig::standby_replicas`].
     copies: usize,
     members: BTreeMap<Arc<str>, Member>,
-    /// Static members by their name.
+    /// Maps the `group.instance.id` of each static member to its member ID.
     statics: BTreeMap<String, Arc<str>>,
-    /// The group waits for more members until then.
+    /// The end of the initial rebalance delay.
     delayed_until: Option<Nanos>,
-    /// The member that wants the whole application to stop.
+    /// The member that requested a shutdown of the whole application.
     stopped_by: Option<Arc<str>>,
-    /// Rises when something else can be asked for at the members' addresses.
+    /// Incremented when the endpoints or their partitions change.
     endpoints_epoch: i32,
-    /// What the log does not know yet: the records that are out of date.
+    /// The records that are out of date in the log and must be rewritten.
     unwritten: BTreeSet<Line>,
     writing: Option<Writing>,
-    /// Who is told what once all of the above is on disk.
+    /// Responses to send once the changes in `dirty` and `writing` are committed.
     waiting: Vec<(Asker, Told)>,
     next_write: u64,
     write_again: Option<Nanos>,
-    /// Nothing can become due before.
+    /// A lower bound on the next deadline.
     wake_at: Nanos,
 }
 
 impl Streams {
-    /// A group without members.
+    /// Creates an empty group.
     pub fn new(id: Rc<str>, now: Now) -> Self {
         Self {
             id,
@@ -198,7 +200,8 @@ impl Streams {
             statics: BTreeMap::new(),
             delayed_until: None,
             stopped_by: None,
-            // Not where an earlier home of the group began: members must not take what they know for new.
+            // Start from the clock, so that members cannot mistake an epoch from a previous group
+            // coordinator for the current one.
             endpoints_epoch: i32::try_from(now.wall_ms / 1_000 % (1 << 30)).unwrap_or(0),
             unwritten: BTreeSet::new(),
             writing: None,
@@ -209,7 +212,7 @@ impl Streams {
         }
     }
 
-    /// Kafka's word for where it stands.
+    /// Returns Kafka's name for the group's state.
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() {
             State::Empty.name()
@@ -224,28 +227,31 @@ impl Streams {
         }
     }
 
-    /// Since when it has had no members, in wall time, if it has none.
+    /// Returns when the group became empty, in milliseconds since the Unix epoch. Meaningful only
+    /// for an empty group.
     pub const fn empty_since_ms(&self) -> i64 {
         self.empty_since_ms
     }
 
-    /// Whether nobody is in it or waits for the disk, so that it may be forgotten.
+    /// Whether the group has no members and no pending writes or responses, so that it can be
+    /// deleted.
     pub fn is_idle(&self) -> bool {
         self.members.is_empty() && self.writing.is_none() && self.waiting.is_empty()
     }
 
-    /// Nothing becomes due before this moment. It may be earlier than anything that is due.
+    /// Returns when [`Self::tick`] must next be called. This may be earlier than the next actual
+    /// deadline.
     pub const fn wake_at(&self) -> Nanos {
         self.wake_at
     }
 
-    /// Whether its members read this topic.
+    /// Whether the group has members and `topic` is a source topic of its topology.
     pub fn is_subscribed(&self, topic: &str) -> bool {
         let topology = self.topology.as_ref().filter(|_| !self.members.is_empty());
         topology.is_some_and(|topology| topology.reader(topic).is_some())
     }
 
-    /// Time has passed.
+    /// Removes members whose deadlines have expired, and retries a failed write.
     pub fn tick(&mut self, now: Now, out: &mut Vec<Action>) {
         if now.at < self.wake_at {
             return;
@@ -268,11 +274,11 @@ impl Streams {
         due.min().unwrap_or(Nanos::MAX)
     }
 
-    /// Whether offsets of these partitions may be committed in this name; a negative epoch is one who is no member. A member
-    /// that has not heard of its new epoch yet may speak for the tasks that it has kept.
+    /// Validates an offset commit for `partitions`. Non-members use a negative epoch. A member with
+    /// a stale epoch may commit for tasks that it has owned continuously since that epoch.
     ///
     /// # Errors
-    /// What Kafka answers.
+    /// `UnknownMemberId` or `StaleMemberEpoch`, as in Kafka.
     pub fn check_commit<'a>(
         &self,
         member_id: &str,
@@ -294,10 +300,11 @@ impl Streams {
         }
     }
 
-    /// Whether offsets may be asked for in this name; who gives none may always.
+    /// Validates an offset fetch. A request with no member ID and a negative epoch is always
+    /// allowed.
     ///
     /// # Errors
-    /// What Kafka answers.
+    /// `UnknownMemberId` or `StaleMemberEpoch`, as in Kafka.
     pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         let Some(id) = member_id else {
             return if epoch < 0 { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
@@ -306,7 +313,7 @@ impl Streams {
         if member.epoch == epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
     }
 
-    /// Records that were to be written are on disk, or could not be written.
+    /// Handles the outcome of an [`Action::Write`].
     pub fn written(
         &mut self,
         now: Now,
@@ -321,7 +328,7 @@ impl Streams {
                 self.flush(out);
             }
             Err(code) => {
-                // What those behind were to be told rests on these changes, too.
+                // The responses queued behind this write depend on its changes too.
                 let refused = writing.waiting.into_iter().chain(self.waiting.drain(..));
                 let refused = refused.map(|(asker, _)| (asker, Told::refused(code.into())));
                 tell(refused, out);
@@ -333,7 +340,7 @@ impl Streams {
         }
     }
 
-    /// Writes what has changed, or tells those who wait if there is nothing to write.
+    /// Writes the dirty records, or sends the pending responses if there are none.
     fn flush(&mut self, out: &mut Vec<Action>) {
         if self.writing.is_some() {
             return;
@@ -351,14 +358,14 @@ impl Streams {
         out.push(Action::Write(write, records));
     }
 
-    /// A change that others must hear of.
+    /// Increments the group epoch, which triggers a new target assignment.
     fn raise_epoch(&mut self) {
-        // Members have epoch 1 while a new group waits for more.
+        // Epoch 1 is reserved for members during the initial rebalance delay.
         self.epoch = self.epoch.saturating_add(1).max(2);
         self.unwritten.insert(Line::Group);
     }
 
-    /// A member is gone, and its tasks are free.
+    /// Removes a member and releases its tasks.
     fn remove(&mut self, now: Now, id: &str) {
         let Some((id, member)) = self.members.remove_entry(id) else { return };
         if let Some(name) = &member.who.instance_id

@@ -1,21 +1,21 @@
-//! The part of a consumer's metadata that the broker looks into: the topics it reads.
+//! Decodes the subscribed topics from a classic consumer's protocol metadata.
 //!
-//! It matters in two places only: offsets of topics that are still read are not forgotten, and a static member that
-//! comes back with other topics needs a rebalance.
+//! The broker needs them for two purposes only: offsets of subscribed topics do not expire, and a
+//! static member that rejoins with different topics triggers a rebalance.
 
 use protocol::reader::{Limits, Reader};
 use protocol::wire::{Version, Wire};
 
 const PLAIN: Version = Version { number: 0, flexible: false };
 
-/// The topics in a consumer's metadata; `None` if it is not what consumers send.
+/// Returns the topics in a consumer's metadata, or `None` if it is not a valid subscription.
 pub(crate) fn topics(metadata: &[u8]) -> Option<impl Iterator<Item = &str>> {
     let mut from = Reader::new(metadata, Limits::REQUEST);
     let _version = i16::decode(&mut from, PLAIN).ok()?;
     Vec::<&str>::decode(&mut from, PLAIN).ok().map(Vec::into_iter)
 }
 
-/// Whether two consumers read the same topics.
+/// Whether two subscriptions are valid and list the same topics.
 pub(crate) fn same_topics(one: &[u8], other: &[u8]) -> bool {
     match (topics(one), topics(other)) {
         (Some(one), Some(other)) => {

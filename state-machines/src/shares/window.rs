@@ -1,15 +1,18 @@
-//! What a share group knows of one partition: which records are whose, and which are done. A value that does nothing by
-//! itself: it is told the time and what arrived.
+//! The in-flight records of a share-partition: which member has acquired each record, and which
+//! records are finished. The window is pure; the caller supplies the time and the requests.
 //!
 //! ```text
-//!   finished │ accepted  a's   available  a's   archived  b's │ nobody has seen these
-//!            ▲ start                                          ▲ end
+//!   finished │ accepted  acquired  available  archived  acquired │ not yet delivered
+//!            ▲ start                                             ▲ end
 //! ```
-//! Records that lie one after the other and are in the same state are one [`Span`]; between start and end there is no hole.
-//! Start moves over what is finished, end with what is handed out, and both only upwards.
 //!
-//! What changes counts at once: a record that was accepted is never handed out again, even before that is written. Should
-//! writing fail, the whole value is thrown away and read again, and who waits for an answer is told so.
+//! Consecutive records in the same state form one [`Span`], and the spans cover `start..end`
+//! without gaps. `start` advances past finished records, and `end` advances as records are
+//! acquired.
+//!
+//! Changes take effect immediately: an accepted record is never delivered again, even before the
+//! change is persisted. If a write fails, the whole window is discarded and reloaded, and the
+//! pending requests fail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,40 +32,42 @@ pub use acknowledge::{Acknowledged, Wrong};
 pub use acquire::{Acquired, Ask, Batch};
 pub use spans::Place;
 
-/// What a group has settled for its records.
+/// A share group's settings for delivering records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
-    /// For how long a record is its member's own.
+    /// The duration of an acquisition lock.
     pub lock: Duration,
-    /// How often a record is handed out at most.
+    /// The maximum number of delivery attempts for a record.
     pub deliveries_max: u16,
-    /// How many offsets may lie between the first record that is not finished and the end, as in Kafka. Any number where records
-    /// are meant to wait: one of them would stop all others.
+    /// The maximum distance in offsets from the first unfinished record to `end`, as in Kafka.
+    /// `None` if records may be delayed on purpose, because one delayed record would then block all
+    /// others.
     pub width_max: Option<i64>,
-    /// How many records may be unfinished.
+    /// The maximum number of unfinished records.
     pub open_max: i64,
-    /// Whether locks may be renewed.
+    /// Whether acquisition locks may be renewed.
     pub renews: bool,
-    /// Whether records that are given up are copied before they count as archived.
+    /// Whether rejected and undeliverable records are copied to a dead-letter queue before they are
+    /// archived.
     pub has_dead_letters: bool,
-    /// How long a record that came back rests before its second delivery, and at most before a later one: each rest is twice as
-    /// long as the one before.
+    /// The initial and the maximum delay before a released record is redelivered. The delay doubles
+    /// with each delivery.
     pub rest: Duration,
     pub rest_max: Duration,
 }
 
-/// What may become of a record.
+/// The delivery state of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
     Available,
-    /// Nobody gets it before then.
+    /// Not deliverable until this time: in redelivery backoff, or scheduled for later delivery.
     Resting(Nanos),
-    /// An earlier record of its key is not finished.
+    /// Waiting for an earlier record with the same key to finish.
     Parked,
-    /// It is a member's own until then.
+    /// Locked by this member until this time.
     Acquired(Arc<str>, Nanos),
     Accepted,
-    /// Nobody gets it any more; it is to be copied to the dead letters.
+    /// No longer deliverable, and waiting to be copied to the dead-letter queue.
     Archiving(Reason),
     Archived,
 }
@@ -72,24 +77,24 @@ impl State {
         matches!(self, Self::Accepted | Self::Archived)
     }
 
-    /// Whether somebody may still get it, or has it.
+    /// Whether the record is acquired or may still be delivered.
     const fn is_open(&self) -> bool {
         !matches!(self, Self::Accepted | Self::Archived | Self::Archiving(_))
     }
 }
 
-/// Why a record is given up.
+/// Why a record is sent to the dead-letter queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// A member did not want it.
+    /// A member rejected the record.
     Rejected,
-    /// It was handed out too often.
+    /// The record reached the delivery count limit.
     Exceeded,
-    /// An earlier leader knew; it is not written down.
+    /// The record was restored from a snapshot, which does not store the reason.
     Unknown,
 }
 
-/// Records that are given up and to be copied.
+/// A range of records that are waiting to be copied to the dead-letter queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dead {
     pub first: i64,
@@ -99,7 +104,8 @@ pub struct Dead {
 }
 
 impl Dead {
-    /// Whether a member did not want them, where records are handed out `deliveries_max` times at most.
+    /// Whether a member rejected the records. If the reason is unknown, it is inferred from the
+    /// delivery count limit.
     pub const fn is_rejected(&self, deliveries_max: u16) -> bool {
         match self.reason {
             Reason::Rejected => true,
@@ -109,7 +115,7 @@ impl Dead {
     }
 }
 
-/// What must survive, in the words of its record.
+/// The persistent state of a share-partition: its start offset and state batches.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Kept {
     pub start: i64,
@@ -117,12 +123,12 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// How many records between start and end are finished.
+    /// Returns the number of accepted or archived records at or after the start offset.
     pub fn finished(&self) -> i64 {
         self.count(|state| matches!(state, ACCEPTED | ARCHIVED))
     }
 
-    /// How many are given up and not yet copied to the dead letters.
+    /// Returns the number of records waiting to be copied to the dead-letter queue.
     pub fn archiving(&self) -> i64 {
         self.count(|state| state == ARCHIVING)
     }
@@ -133,47 +139,47 @@ impl Kept {
     }
 }
 
-/// The states of records, as they are written.
+/// The delivery state codes of a persisted state batch.
 const AVAILABLE: i8 = 0;
 const ACCEPTED: i8 = 2;
 const ARCHIVING: i8 = 3;
 const ARCHIVED: i8 = 4;
 
-/// However records are given up and finished in turn, what must be written stays small.
+/// Limits the number of spans, so that a snapshot stays small however record states alternate.
 const SPANS_MAX: usize = 10_000;
 
-/// For so long after one answer the next one may wait to be larger,
+/// How long after one acquisition the next response may be delayed to accumulate records.
 const GATHER_MAX: Duration = Duration::from_millis(5);
-/// while it has less than one part in so many of what members have in flight.
+/// A response is delayed while it would hold less than 1/`GATHER_PART` of the acquired records.
 const GATHER_PART: i64 = 3;
 
-/// The offset of a record, and where it lies: see [`Batch::bytes`].
+/// A record's offset and its byte range within its batch; see [`Batch::bytes`].
 pub type Seen = (i64, (u32, u32));
 
-/// See the module.
+/// The in-flight records of one share-partition. See the module documentation.
 #[derive(Debug, Clone)]
 pub struct Window {
     start: i64,
     end: i64,
-    /// Offsets before this may have been handed out by an earlier leader, though they are not before `end`.
+    /// A previous leader may have delivered offsets below this one, even at or beyond `end`.
     inherited_end: i64,
-    /// Where the log begins, as far as is known. Before that, only dead letters are left to be written.
+    /// The last observed log start offset. Below it, only dead-letter copies remain to be written.
     log_start: i64,
     spans: Spans,
-    /// No lock ends before.
+    /// A lower bound on the next lock or backoff expiry.
     wake_at: Nanos,
-    /// When somebody last got records.
+    /// When a member last acquired records.
     handed_at: Nanos,
-    /// Rises with everything that must be written.
+    /// Incremented by every change that must be persisted.
     changes: u64,
-    /// Rises when there may be more to hand out than before.
+    /// Incremented whenever more records may have become available.
     openings: u64,
-    /// Which records are not finished, by their keys, where these are kept in order.
+    /// The unfinished records by key, used if the group orders by key.
     keys: Keys,
 }
 
 impl Window {
-    /// As it was written.
+    /// Restores a window from a snapshot.
     pub fn restore(kept: &Kept) -> Self {
         let start = kept.start;
         let mut window = Self {
@@ -199,7 +205,7 @@ impl Window {
             if batch.last_offset < first {
                 continue;
             }
-            // What is not mentioned was never handed out.
+            // Offsets that the snapshot omits were never delivered.
             window.extend(first - 1, 0, State::Available);
             let count = u16::try_from(batch.delivery_count).unwrap_or(0);
             window.extend(batch.last_offset, count, state);
@@ -209,18 +215,20 @@ impl Window {
         window
     }
 
-    /// The same behind another window, of a log that ends at `log_end`: members may have records of which nothing is written.
+    /// Marks the window as taken over from a previous one, whose members may hold unpersisted
+    /// acquisitions below `log_end`.
     pub fn inherited(self, log_end: i64) -> Self {
         Self { inherited_end: log_end, ..self }
     }
 
-    /// What must survive. Who has a record now is not written: after a crash it is available again.
+    /// Returns the state to persist. Acquisitions are not included, so acquired records become
+    /// available again after a crash.
     pub fn keep(&self) -> Kept {
         let mut batches: Vec<StateBatch> = Vec::new();
         for span in self.spans.iter() {
             let (delivery_state, count) = match &span.state {
                 State::Available | State::Resting(_) | State::Parked => (AVAILABLE, span.count),
-                // This time counts when it has an end.
+                // The current delivery is not counted until it is acknowledged or its lock expires.
                 State::Acquired(..) => (AVAILABLE, span.count.saturating_sub(1)),
                 State::Accepted => (ACCEPTED, span.count),
                 State::Archiving(_) => (ARCHIVING, span.count),
@@ -249,28 +257,28 @@ impl Window {
         Kept { start: self.start, batches }
     }
 
-    /// Rises with everything that must be written.
+    /// Returns a counter of the changes that must be persisted.
     pub const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Rises when there may be more to hand out than before.
+    /// Returns a counter that is incremented whenever more records may have become available.
     pub const fn openings(&self) -> u64 {
         self.openings
     }
 
-    /// When [`Self::tick`] may have something to do.
+    /// Returns when [`Self::tick`] must next be called.
     pub const fn wake_at(&self) -> Nanos {
         self.wake_at
     }
 
-    /// How many records members have now.
+    /// Returns the number of currently acquired records.
     pub fn acquired(&self) -> i64 {
         let held = self.spans.iter().filter(|span| matches!(span.state, State::Acquired(..)));
         held.map(Span::records).sum()
     }
 
-    /// When the next lock ends, if any record is a member's now.
+    /// Returns when the next acquisition lock expires, if any record is acquired.
     pub fn first_lock(&self) -> Option<Nanos> {
         let until = |span: &Span| match span.state {
             State::Acquired(_, until) => Some(until),
@@ -279,18 +287,19 @@ impl Window {
         self.spans.iter().filter_map(until).min()
     }
 
-    /// Whether a record that came back rests before its next delivery.
+    /// Whether any record is in redelivery backoff.
     pub fn has_rests(&self) -> bool {
         self.spans.iter().any(|span| span.count > 0 && matches!(span.state, State::Resting(_)))
     }
 
-    /// Whether so many dead letters are to be remembered that soon no new records are handed out.
+    /// Whether so many records are waiting for the dead-letter queue that acquisition will soon
+    /// stop.
     pub fn is_crowded(&self) -> bool {
         let letters = self.spans.iter().filter(|span| matches!(span.state, State::Archiving(_)));
         self.spans.len() >= SPANS_MAX / 2 && letters.count() >= SPANS_MAX / 4
     }
 
-    /// Records that are to be copied to the dead letters.
+    /// Returns the records that are waiting to be copied to the dead-letter queue.
     pub fn dead(&self) -> Vec<Dead> {
         let dead = |span: &Span| match span.state {
             State::Archiving(reason) => {
@@ -302,7 +311,7 @@ impl Window {
         self.spans.iter().filter_map(dead).collect()
     }
 
-    /// These are copied, or there is nothing to copy: they are done.
+    /// Marks the given `Archiving` records as archived, after they were copied or dropped.
     pub fn archived(&mut self, dead: &[Dead]) {
         let places: Vec<Place> = dead.iter().map(|it| (it.first, it.last)).collect();
         self.spans.edit(&places, |_, span| {
@@ -313,16 +322,19 @@ impl Window {
         self.changed();
     }
 
-    /// Where there is something to hand out: what was given back first, then what is new, as far as there is room.
+    /// Returns the next offset to fetch: the first available record, or else `end` if the window
+    /// has capacity.
     pub fn next(&self, rules: &Rules) -> Option<i64> {
         let free = self.spans.iter().find(|span| span.state == State::Available);
         free.map(|span| span.first).or_else(|| (self.room(rules) > 0).then_some(self.end))
     }
 
-    /// Until when a member that wants so many records had better wait for more room, in a log that ends at `log_end`.
+    /// Returns until when a fetch for `wanted` records should wait for more capacity, given the
+    /// log's end offset `log_end`.
     ///
-    /// In key order each acknowledgement frees an odd part of a full window. Handed out at once, parts are split and never joined,
-    /// until answers have a few records each: TCP's silly window syndrome (RFC 813), and the same cure.
+    /// With key ordering, each acknowledgement frees an arbitrary part of a full window. If those
+    /// parts were acquired immediately they would keep splitting, until each response held only a
+    /// few records. This is TCP's silly window syndrome (RFC 813), with the same remedy.
     pub fn gathers_until(
         &self,
         now: Nanos,
@@ -339,7 +351,8 @@ impl Window {
         (free < wanted.min(self.acquired() / GATHER_PART)).then_some(until)
     }
 
-    /// How many offsets are worth reading at `from`, for so many records. Those that have waited lie scattered among the known ones.
+    /// Returns how many offsets to read at `from` to find `wanted` records. Previously delayed
+    /// records are scattered across the window.
     pub fn reach(&self, from: i64, wanted: i64, rules: &Rules) -> i64 {
         let near = from + 2 * rules.open_max;
         if self.end <= near {
@@ -348,7 +361,8 @@ impl Window {
         self.free(from, near).last().map_or(1, |(_, last)| last - from + 1)
     }
 
-    /// The group's settings have changed: records that rest are looked at again.
+    /// Makes all delayed records available, so that they are evaluated again after a change of the
+    /// group's settings.
     pub fn end_rests(&mut self) {
         self.wake(Nanos::MAX);
     }
@@ -360,7 +374,7 @@ impl Window {
         self.openings += u64::from(!rested.is_empty());
     }
 
-    /// What may be handed out between two offsets.
+    /// Returns the available offset ranges between `first` and `last`, inclusive.
     pub fn free(&self, first: i64, last: i64) -> Vec<Place> {
         let spans = self.spans.from(first).iter().take_while(|span| span.first <= last);
         let known = spans.filter(|span| span.state == State::Available);
@@ -368,7 +382,8 @@ impl Window {
         known.map(|span| (span.first.max(first), span.last.min(last))).chain(new).collect()
     }
 
-    /// Where the bytes of free records are among those of their batch, if all of them were seen before.
+    /// Returns the byte ranges of the records in `free` within their batch, if all were noted
+    /// earlier.
     pub fn seen(&self, free: &[Place]) -> Option<Vec<Seen>> {
         let mut offsets = free.iter().flat_map(|(first, last)| *first..=*last);
         offsets.try_fold(Vec::new(), |mut seen, offset| {
@@ -377,8 +392,8 @@ impl Window {
         })
     }
 
-    /// How many new records may be handed out. What waits to be copied to the dead letters takes no room, or a queue that cannot
-    /// be written to would hold the group up.
+    /// Returns how many new records may be acquired. Records waiting for the dead-letter queue are
+    /// not counted, so that an unavailable queue does not block the group.
     fn room(&self, rules: &Rules) -> i64 {
         if self.spans.len() >= SPANS_MAX {
             return 0;
@@ -390,7 +405,8 @@ impl Window {
         room.min(width_max - (self.end - oldest))
     }
 
-    /// The log now begins and ends there: what it has lost is nobody's any more. What was given up still gets its letter.
+    /// Adjusts the window to the log's start and end offsets. Deleted records are archived, but
+    /// `Archiving` records still get their dead-letter entry.
     pub fn fit(&mut self, log_start: i64, log_end: i64) {
         if self.start.max(self.log_start) < log_start {
             self.log_start = log_start;
@@ -404,7 +420,7 @@ impl Window {
             self.changed();
         }
         if self.end > log_end.max(log_start) {
-            // Only a log whose newest records were lost is shorter than what was read of it.
+            // The log can be shorter than the window only if its newest records were lost.
             self.spans.clip(log_end);
             self.end = log_end;
             self.start = self.start.min(log_end);
@@ -412,7 +428,7 @@ impl Window {
         }
     }
 
-    /// The time has come for locks to end. Says for how many records.
+    /// Expires acquisition locks and delays. Returns the number of records whose lock expired.
     pub fn tick(&mut self, now: Nanos, rules: &Rules) -> i64 {
         if now < self.wake_at {
             return 0;
@@ -433,14 +449,14 @@ impl Window {
         given_back
     }
 
-    /// A member is gone: what it has is given back. Says how many records.
+    /// Releases all records acquired by `member`. Returns their number.
     pub fn leave(&mut self, now: Nanos, member: &str, rules: &Rules) -> i64 {
         let is_its =
             |span: &Span| matches!(&span.state, State::Acquired(owner, _) if **owner == *member);
         self.give_back(now, is_its, rules)
     }
 
-    /// The spans that are meant, by their first and last offsets.
+    /// Returns the offset ranges of the spans that match `predicate`.
     fn places(&self, which: impl Fn(&Span) -> bool) -> Vec<Place> {
         let spans = self.spans.iter().filter(|span| which(span));
         spans.map(|span| (span.first, span.last)).collect()
@@ -456,7 +472,7 @@ impl Window {
         places.iter().map(|(first, last)| last - first + 1).sum()
     }
 
-    /// Records were given back, finished or given up.
+    /// Updates the timer and key ordering after records were released, accepted or archived.
     fn came_back(&mut self, places: &[Place]) {
         for (first, last) in places {
             for span in self.spans.from(*first).iter().take_while(|span| span.first <= *last) {
@@ -468,7 +484,8 @@ impl Window {
         self.unpark(places);
     }
 
-    /// Keys whose records in some places nobody gets any more go on with their next ones.
+    /// For each keyed record in `ranges` that is no longer deliverable, makes the next record with
+    /// the same key available.
     fn unpark(&mut self, places: &[Place]) {
         let mut next_ones: Vec<Place> = Vec::new();
         for (first, last) in places {
@@ -489,12 +506,12 @@ impl Window {
         });
     }
 
-    /// Has it written down though nothing has changed.
+    /// Forces a write even though nothing has changed.
     pub const fn write_again(&mut self) {
         self.changes += 1;
     }
 
-    /// Something must be written, and somebody may get more than before.
+    /// Records a change that must be persisted and may make more records available.
     fn changed(&mut self) {
         self.advance();
         self.spans.join_finished();
@@ -502,12 +519,12 @@ impl Window {
         self.openings += 1;
     }
 
-    /// Start moves over what is finished.
+    /// Advances `start` past finished records.
     fn advance(&mut self) {
         self.start = self.spans.pass_finished().unwrap_or(self.start);
     }
 
-    /// Adds what lies between the end and `last`.
+    /// Appends a span from `end` through `last`.
     fn extend(&mut self, last: i64, count: u16, state: State) {
         if last < self.end {
             return;
@@ -518,7 +535,7 @@ impl Window {
 }
 
 impl Rules {
-    /// What becomes of a record that was handed out `count` times and comes back.
+    /// Returns the state of a record that is released after `count` deliveries.
     fn after(&self, now: Nanos, count: u16) -> State {
         if count >= self.deliveries_max {
             return self.given_up(Reason::Exceeded);
@@ -530,13 +547,14 @@ impl Rules {
         State::Resting(now + self.rest.saturating_mul(times).min(self.rest_max))
     }
 
-    /// What becomes of a record that nobody gets any more.
+    /// Returns the state of a record that will not be delivered again.
     fn given_up(&self, reason: Reason) -> State {
         if self.has_dead_letters { State::Archiving(reason) } else { State::Archived }
     }
 
-    /// How many records of a batch are handed out together that were handed out `count` times before; `None`: as many as
-    /// there are. So one bad record does not take its neighbours along.
+    /// Returns how many records of a batch may be delivered together after `count` earlier
+    /// deliveries; `None` means no limit. Smaller portions keep one bad record from exhausting its
+    /// neighbors' delivery attempts.
     fn portion(&self, count: u16, batch_records: i64) -> Option<i64> {
         let whole = self.deliveries_max.div_ceil(2).max(2);
         if count < whole || count >= self.deliveries_max {

@@ -1,16 +1,18 @@
-//! One transactional id as a value: who its producer is, and where its transaction stands.
+//! The state machine of one transactional ID: its producer and the state of its transaction.
 //!
-//! The machine does nothing by itself. It is told what arrived and what time it is, and gives back what must happen:
-//! answers to those who wait, records to be written, markers for the partitions. It reads no clock, draws no number and
-//! never waits.
+//! The state machine is pure. It receives requests and the current time, and returns actions:
+//! responses to send, records to write, and markers for partitions. It reads no clock, uses no
+//! randomness and never blocks.
 //!
 //! ```text
-//!         partitions join           EndTxn, time-out, another producer      every partition has its marker
-//!   Empty ───────────────▶ Ongoing ───────────────────────────────────▶ Prepare… ─────────────────────────▶ Complete…
-//!     ▲                       ▲                                                                                │
-//!     └──── InitProducerId ───┴──────────────────────────── the next transaction ──────────────────────────────┘
+//!        add partitions         EndTxn, timeout, new producer           all markers written
+//!   Empty ────────────▶ Ongoing ────────────────────────────▶ Prepare… ────────────────────▶ Complete…
+//!     ▲                    ▲                                                                    │
+//!     └── InitProducerId ──┴──────────────────────── next transaction ──────────────────────────┘
 //! ```
-//! The verdict stands once Prepare… is on disk: whatever fails afterwards, the same markers are written until all are.
+//!
+//! The outcome is final once the Prepare… record is committed. After any later failure, the same
+//! markers are written again until every partition has one.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -28,51 +30,53 @@ pub use end::{End, STALE_CONNECTION};
 pub use facts::{Facts, State};
 pub use init::Init;
 
-/// Somebody who waits for an answer, by a number that the caller chose.
+/// Identifies a pending request. The caller chooses the number.
 pub type Asker = u64;
 
-/// A partition by its topic's name.
+/// A topic name and a partition index.
 pub type Place = (Rc<str>, i32);
 
-/// From this version of its protocol on a client gets an epoch for each transaction (KIP-890).
+/// The transaction version from which the producer epoch is bumped for every transaction (KIP-890).
 pub const EPOCH_EACH: i16 = 2;
-/// The last epoch that a client is given. One more is left to fence it with.
+/// The highest epoch given to a client. One more epoch is reserved for fencing it.
 pub const EPOCH_LAST: i16 = i16::MAX - 1;
-/// What could not be written is tried again after so long.
+/// Delay before retrying a failed write.
 const AGAIN_MS: i64 = 500;
 
-/// A producer, as it names itself.
+/// A producer ID and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Producer {
     pub id: i64,
     pub epoch: i16,
 }
 
-/// Who has partitions join a transaction.
+/// The sender of an AddPartitionsToTxn request.
 #[derive(Debug, Clone, Copy)]
 pub struct Joining {
     pub producer: Producer,
-    /// By which rules: see [`EPOCH_EACH`].
+    /// The client's transaction version; see [`TRANSACTION_V2`].
     pub version: i16,
-    /// When the client has connected; the beginning of time where another broker asks for it.
+    /// When the client's connection was opened; zero for requests from a broker.
     pub connected: Nanos,
 }
 
-/// What one who asks is told: the producer of the next transaction.
+/// The result of a request: the producer ID and epoch to use next, or an error code.
 pub type Answer = Result<Producer, ErrorCode>;
 
-/// What must happen, in this order.
+/// An effect that the caller must perform. Actions must be performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Answer a request.
+    /// Send a response.
     Tell(Asker, Answer),
-    /// Write this value under the id's key, and say what became of it with [`Transaction::written`].
+    /// Write this value under the ID's key, and report the outcome with
+    /// [`Transaction::on_write_complete`].
     Write(Vec<u8>),
-    /// Write markers until every partition has one; say which have with [`Transaction::marked`].
+    /// Write a marker to every partition, and report progress with
+    /// [`Transaction::on_markers_written`].
     Mark(Marks),
 }
 
-/// Markers that are to be written.
+/// The markers to write for an ended transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Marks {
     pub producer: Producer,
@@ -81,27 +85,27 @@ pub struct Marks {
     pub places: Vec<Place>,
 }
 
-/// Another producer id is needed, one that nobody has had. Nothing has happened: ask again with one.
+/// The operation needs a newly allocated producer ID. Nothing has changed; call it again with one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeedsId;
 
-/// A change on its way to the disk.
+/// A state change that is being written, and the response to send when it is committed.
 #[derive(Debug)]
 struct Writing {
     next: Facts,
     told: Option<(Asker, Answer)>,
 }
 
-/// See the module.
+/// The state machine of one transactional ID. See the module documentation.
 #[derive(Debug)]
 pub struct Transaction {
     facts: Facts,
     writing: Option<Writing>,
-    /// What has no marker yet.
+    /// The partitions that have no marker yet.
     unmarked: BTreeSet<Place>,
-    /// Not before this moment is tried again what could not be written.
+    /// The earliest time to retry a failed write, in milliseconds since the Unix epoch.
     again_ms: i64,
-    /// When the newest connection was made over which partitions have joined the open transaction.
+    /// The opening time of the newest connection that has added partitions to the open transaction.
     connected: Nanos,
 }
 
@@ -112,51 +116,51 @@ impl Default for Transaction {
 }
 
 impl Transaction {
-    /// An id that nobody has heard of.
+    /// Creates the state of a new transactional ID.
     pub fn new() -> Self {
         Self::restore(Facts::default())
     }
 
-    /// As its newest record says. See [`Self::resume`].
+    /// Restores the state from the ID's latest record. Call [`Self::resume`] afterwards.
     pub fn restore(facts: Facts) -> Self {
         let (unmarked, connected) = (BTreeSet::new(), Nanos::ZERO);
         Self { facts, writing: None, unmarked, again_ms: i64::MIN, connected }
     }
 
-    /// What is known of it.
+    /// Returns the committed metadata.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
 
-    /// What has no marker yet, if the transaction has ended.
+    /// Returns the partitions of an ended transaction that have no marker yet.
     pub fn unmarked(&self) -> &BTreeSet<Place> {
         &self.unmarked
     }
 
-    /// Whether nothing was ever written of it, nor is about to be.
+    /// Whether no record has been written for the ID and no write is pending.
     pub fn is_unwritten(&self) -> bool {
         self.facts.epoch < 0 && self.writing.is_none()
     }
 
-    /// Whether nothing is being written about it, and its last transaction has all markers if it has ended.
+    /// Whether no write is pending and no markers are outstanding.
     pub fn is_settled(&self) -> bool {
         self.writing.is_none() && self.facts.state.verdict().is_none()
     }
 
-    /// Whether a transaction is open, or is about to be.
+    /// Whether a transaction is open, or a pending write will open one.
     pub fn is_open(&self) -> bool {
         self.facts.state == State::Ongoing
             || self.writing.as_ref().is_some_and(|it| it.next.state == State::Ongoing)
     }
 
-    /// Goes on after a start: a verdict that stands gets its markers.
+    /// Resumes after loading: writes the markers of a transaction in a Prepare state.
     pub fn resume(&mut self, now: Now, out: &mut Vec<Action>) {
         if self.facts.state.verdict().is_some() {
             self.mark(now, out);
         }
     }
 
-    /// When it is to be woken, in milliseconds since 1970.
+    /// Returns when [`Self::tick`] must next be called, in milliseconds since the Unix epoch.
     pub fn due_ms(&self) -> Option<i64> {
         if self.writing.is_some() {
             return None;
@@ -170,11 +174,12 @@ impl Transaction {
         }
     }
 
-    /// Time has passed. `fresh` is a producer id that nobody has had, if the caller has drawn one. Gives whether a transaction
-    /// has taken too long and is aborted.
+    /// Aborts a timed-out transaction, or retries a failed completion. Returns whether a
+    /// transaction timed out. `new_producer_id` is an unused producer ID, if the caller has
+    /// allocated one.
     ///
     /// # Errors
-    /// One is needed.
+    /// [`NeedsProducerId`] if the producer's epochs are exhausted and no ID was supplied.
     pub fn tick(
         &mut self,
         now: Now,
@@ -194,12 +199,12 @@ impl Transaction {
         Ok(is_late)
     }
 
-    /// Nothing can be done now about what is due.
+    /// Postpones the due work by the retry backoff.
     pub fn put_off(&mut self, now: Now) {
         self.again_ms = now.wall_ms + AGAIN_MS;
     }
 
-    /// The transaction is about to write to these partitions.
+    /// Adds partitions to the transaction, starting one if none is open.
     pub fn add(
         &mut self,
         now: Now,
@@ -228,19 +233,19 @@ impl Transaction {
         self.write(next, Some((asker, Ok(producer))), out);
     }
 
-    /// Which of these partitions are in the producer's open transaction.
+    /// Returns, for each of `partitions`, whether it is part of the producer's open transaction.
     ///
     /// # Errors
-    /// It has none, as far as can be said now.
+    /// The producer ID or epoch does not match, or a write or markers are pending.
     pub fn verify(&self, producer: Producer, places: &[Place]) -> Result<Vec<bool>, ErrorCode> {
         self.check(producer)?;
         Ok(places.iter().map(|place| self.facts.places.contains(place)).collect())
     }
 
-    /// Whether a producer may go on with its transaction, in Kafka's order of checks.
+    /// Checks that the producer may continue its transaction, in the same order as Kafka.
     fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
         if self.writing.is_some() {
-            // First of all: a client may have the id that is being written.
+            // Check this first: the client may already have the producer ID that is being written.
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if producer.id != self.facts.producer {
@@ -260,7 +265,7 @@ impl Transaction {
         self.writing = Some(Writing { next, told });
     }
 
-    /// What was to be written is on disk, or could not be written.
+    /// Handles the outcome of an [`Action::Write`].
     pub fn written(&mut self, now: Now, outcome: Result<(), ErrorCode>, out: &mut Vec<Action>) {
         let Some(Writing { next, told }) = self.writing.take() else { return };
         if let Err(code) = outcome {
@@ -275,7 +280,7 @@ impl Transaction {
         }
     }
 
-    /// Has every partition told how the transaction ended.
+    /// Starts writing markers to all partitions of the transaction.
     fn mark(&mut self, now: Now, out: &mut Vec<Action>) {
         self.unmarked = self.facts.places.clone();
         if self.unmarked.is_empty() {
@@ -289,7 +294,7 @@ impl Transaction {
         }));
     }
 
-    /// These partitions have their marker, on every replica that counts, or are gone.
+    /// Records that `partitions` have their marker on all in-sync replicas, or have been deleted.
     pub fn marked(&mut self, now: Now, places: &[Place], out: &mut Vec<Action>) {
         for place in places {
             self.unmarked.remove(place);
@@ -307,13 +312,14 @@ impl Transaction {
         self.write(next, None, out);
     }
 
-    /// Whether nobody has used it since `before_ms`, so that it can be forgotten.
+    /// Whether the ID has been unused since `before_ms` and can be deleted.
     pub fn is_idle_since(&self, before_ms: i64) -> bool {
         let is_open = self.facts.state == State::Ongoing;
         self.is_settled() && !is_open && self.facts.updated_ms <= before_ms
     }
 
-    /// It is about to be forgotten: until that is on disk, or failed, nobody may use it. See [`Self::written`].
+    /// Blocks all requests while the ID's tombstone is being written. See
+    /// [`Self::on_write_complete`].
     pub fn forget(&mut self) {
         self.writing = Some(Writing { next: self.facts.clone(), told: None });
     }

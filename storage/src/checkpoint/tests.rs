@@ -1,4 +1,4 @@
-//! Checkpoints: what is written is read; nothing else is taken for one.
+//! Tests of checkpoint encoding: round trips and corruption detection.
 
 use super::*;
 use crate::log::producers::{ProducedBatch, Producer};
@@ -55,7 +55,8 @@ fn a_flipped_or_missing_byte_is_seen_and_never_panics() {
         assert!(decode(&damaged, &[1; 16], 5).is_none(), "byte {at}");
         assert!(decode(&file[..at], &[1; 16], 5).is_none(), "cut at {at}");
     }
-    // A record whose counts lie is refused even if its checksums hold.
+    // Decoding a record with invalid counts must not panic, even though no checksum protects it
+    // here.
     let mut body = Vec::new();
     encode_record(&mut body, &sample(), 1);
     for at in 4..body.len() {

@@ -1,4 +1,4 @@
-//! Joined checksums against plain ones.
+//! Tests that combined checksums equal directly computed ones.
 
 use proptest::prelude::*;
 use protocol::crc::crc32c_append;
@@ -7,7 +7,7 @@ use super::*;
 
 proptest! {
     #[test]
-    fn joining_equals_one_pass(
+    fn combined_crc_equals_single_pass(
         a in prop::collection::vec(any::<u8>(), 0..300),
         b in prop::collection::vec(any::<u8>(), 0..9000),
     ) {

@@ -1,15 +1,15 @@
-//! The newest offset of each key, in bounded memory: an open-addressed table of 128-bit hashes.
+//! The latest offset of each key, in bounded memory: an open-addressing table of 128-bit hashes.
 //!
-//! Keys themselves are not kept, so two that hash alike would count as one. At 128 bits that does
-//! not happen by chance; and it cannot be arranged, for the hash is keyed with a seed that nobody
-//! outside knows.
+//! Keys are not stored, so two keys with the same hash would be treated as one. Accidental
+//! collisions are negligible at 128 bits, and clients cannot craft them because the hash is keyed
+//! with a random seed.
 
 use std::hash::{DefaultHasher, Hasher};
 
-/// Bytes of a slot: the hash, and the offset plus one; all zero is empty.
+/// Size of a slot: the hash and the offset plus one. An all-zero slot is empty.
 const SLOT_BYTES: u64 = 24;
 
-/// Offsets by key.
+/// Maps record keys to their latest offset.
 pub(crate) struct KeyMap {
     slots: Vec<[u64; 3]>,
     len: usize,
@@ -17,16 +17,16 @@ pub(crate) struct KeyMap {
     hashers: [DefaultHasher; 2],
 }
 
-/// There is no room for another key.
+/// The map has no capacity for another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyMapFull;
 
 impl KeyMap {
-    /// A map for `keys_wanted` keys, or as many as fit `bytes_max`.
+    /// Creates a map for `keys_wanted` keys, or for as many as fit in `bytes_max`.
     pub(crate) fn new(keys_wanted: u64, bytes_max: u64, seed: [u64; 2]) -> Self {
         let most = (bytes_max / SLOT_BYTES).max(2);
         let most = 1 << most.ilog2();
-        // Three quarters full, a look-up still takes a few steps.
+        // Keep the load factor at or below 3/4, where lookups still take only a few probes.
         let wanted = keys_wanted.saturating_add(keys_wanted / 3).saturating_add(2);
         let slots = wanted.checked_next_power_of_two().unwrap_or(most).min(most) as usize;
         let hashers = seed.map(|seed| {
@@ -37,7 +37,7 @@ impl KeyMap {
         Self { slots: vec![[0; 3]; slots], len: 0, len_max: slots / 4 * 3, hashers }
     }
 
-    /// Notes that a key stands at an offset; offsets rise.
+    /// Records the offset of a key. Offsets must be added in increasing order.
     pub(crate) fn put(&mut self, key: &[u8], offset: i64) -> Result<(), KeyMapFull> {
         let hash = self.hash(key);
         let at = self.find(hash);
@@ -52,13 +52,14 @@ impl KeyMap {
         Ok(())
     }
 
-    /// The newest offset of a key, if it was noted.
+    /// The latest offset of a key, if it is in the map.
     pub(crate) fn get(&self, key: &[u8]) -> Option<i64> {
         let slot = self.slots[self.find(self.hash(key))];
         slot[2].checked_sub(1).map(u64::cast_signed)
     }
 
-    /// The slot of a hash, or the empty one where it belongs. At least a slot is always empty.
+    /// The slot that holds `hash`, or the empty slot where it would be inserted. At least one slot
+    /// is always empty.
     fn find(&self, hash: [u64; 2]) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = hash[0] as usize & mask;

@@ -1,5 +1,5 @@
-//! The segment that compaction writes: batches back to back, an index beside them, all of it synced
-//! before anybody hears of it.
+//! Writes the output segment of a compaction and its index. Both are synced before the segment
+//! becomes visible.
 
 use std::io;
 use std::rc::Rc;
@@ -15,26 +15,27 @@ use crate::segment::SegmentName;
 use crate::segment::index::{Identity, IndexPage};
 use crate::store::{Inner, count};
 
-/// Bytes written at a time: few enough that a write of the journal behind one does not wait long.
+/// Size of each write. Small enough that a journal write queued behind it is not delayed for long.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// A segment in the making.
+/// A compacted segment that is being written.
 pub(crate) struct Output {
     store: Rc<Inner>,
     log: Log,
     name: SegmentName,
     file: File,
     chunk: Chunk,
-    /// Where the chunk's bytes go.
+    /// File position at which `chunk` will be written.
     position: u32,
-    /// A log of this segment alone, which keeps its index as appending does.
+    /// A temporary log state with only this segment, used to build the index the same way as
+    /// appends do.
     state: LogState,
     index_interval: u32,
 }
 
 impl Output {
-    /// Makes the segment's files, with room for `bytes_max`. `created_ms` is the age of what it is
-    /// made from.
+    /// Creates the segment file and preallocates `bytes_max`. `created_ms` is the creation time
+    /// inherited from the source segments.
     pub(crate) async fn create(
         store: &Rc<Inner>,
         log: &Log,
@@ -43,7 +44,7 @@ impl Output {
         created_ms: i64,
     ) -> io::Result<Self> {
         let path = store.paths.log_of(log.partition(), name);
-        // What a pass that was given up may have left.
+        // Remove leftovers of an aborted pass.
         store.remove_file(&path).await;
         store.remove_file(&store.paths.index_of(log.partition(), name)).await;
         let options = OpenOptions { create: true, write: true, synchronous: false };
@@ -63,7 +64,7 @@ impl Output {
         })
     }
 
-    /// Adds a batch. Returns whether bytes went to the disk.
+    /// Appends a batch. Returns whether this caused a disk write.
     pub(crate) async fn put(&mut self, batch: &[u8]) -> io::Result<bool> {
         let position = u64::from(self.position) + self.chunk.len() as u64;
         if position + batch.len() as u64 > u64::from(SEGMENT_BYTES_MAX) {
@@ -103,7 +104,7 @@ impl Output {
         Ok(())
     }
 
-    /// Writes the rest and the index, and syncs both and their names.
+    /// Writes the remaining bytes and the index, and syncs both files and their directory.
     pub(crate) async fn finish(mut self) -> io::Result<SegmentState> {
         self.chunk.pad_to_block();
         if !self.chunk.is_empty() {
@@ -134,7 +135,7 @@ impl Output {
     }
 }
 
-/// The index pages of a segment, which has no regions pending afterwards.
+/// Encodes the segment's pending index entries as index pages, and clears them.
 fn pages(segment: &mut SegmentState, topic: [u8; 16], partition: i32) -> Vec<Vec<u8>> {
     let identity = Identity { topic, partition, base: segment.base };
     let regions = std::mem::take(&mut segment.pending);

@@ -1,4 +1,4 @@
-//! Which log to compact and how far, and which segments go together. Pure.
+//! Compaction planning: which log to compact, how far, and which segments to merge. No I/O.
 
 use std::cmp::Ordering;
 
@@ -6,44 +6,45 @@ use crate::config::{CompactionConfig, LogConfig};
 use crate::limits::SEGMENT_BYTES_MAX;
 use crate::log::state::{LogState, SegmentState};
 
-/// What there is to compact in a log.
+/// The compaction work available in a log.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Backlog {
-    /// Below it everything is compacted.
+    /// First dirty offset; everything below it is already compacted.
     pub(crate) from: i64,
-    /// Up to here it can be compacted now.
+    /// Offset up to which the log can be compacted now.
     pub(crate) until: i64,
-    /// Bytes of segments that are compacted.
+    /// Size of the segments that are already compacted.
     pub(crate) clean_bytes: u64,
-    /// Bytes of those that are not and can be.
+    /// Size of the dirty segments that can be compacted now.
     pub(crate) dirty_bytes: u64,
-    /// A record has waited as long as it may.
+    /// Whether the oldest dirty segment has exceeded `max.compaction.lag.ms`.
     pub(crate) overdue: bool,
 }
 
 impl Backlog {
-    /// How much of the log is not compacted, from 0 to 1.
+    /// The dirty ratio, from 0 to 1.
     pub(crate) fn ratio(&self) -> f64 {
         let all = self.clean_bytes + self.dirty_bytes;
         if all == 0 { 0.0 } else { self.dirty_bytes as f64 / all as f64 }
     }
 
-    /// Whether a pass is worth it.
+    /// Whether the log should be compacted now.
     pub(crate) fn is_due(&self, config: &CompactionConfig) -> bool {
         self.dirty_bytes > 0 && (self.overdue || self.ratio() > config.dirty_ratio_min)
     }
 
-    /// Which of two logs needs it more.
+    /// Orders logs by how urgently they need compaction.
     pub(crate) fn urgency(&self, other: &Self) -> Ordering {
         let by_ratio = self.ratio().total_cmp(&other.ratio());
         self.overdue.cmp(&other.overdue).then(by_ratio)
     }
 }
 
-/// Looks at a log. `None`: there is nothing to compact, or damage that must not be written anew.
+/// Computes a log's backlog. Returns `None` if there is nothing to compact, or if the range has
+/// quarantined offsets, which must not be rewritten.
 ///
-/// Sealed segments can be compacted whose records are all settled (durable, and on every replica that
-/// counts) and, if they are not compacted yet, old enough.
+/// A sealed segment can be compacted once all its records are below `settled` (durable and on all
+/// in-sync replicas) and, if it is dirty, older than `min.compaction.lag.ms`.
 pub(crate) fn assess(
     state: &LogState,
     settled: i64,
@@ -59,7 +60,7 @@ pub(crate) fn assess(
             backlog.clean_bytes += u64::from(segment.length);
             continue;
         }
-        // Without timestamps the segment's own age counts.
+        // Without record timestamps, use the segment's creation time.
         let newest =
             if segment.max_timestamp >= 0 { segment.max_timestamp } else { segment.created_ms };
         let young = settings.lag_min_ms > 0 && now_ms.saturating_sub(newest) < settings.lag_min_ms;
@@ -76,8 +77,8 @@ pub(crate) fn assess(
     (backlog.until > from && !damaged).then_some(backlog)
 }
 
-/// Segments to be written anew, in order, as groups of which each becomes one segment: as many
-/// neighbours as stay below the size of a segment.
+/// Splits segments into groups that are each rewritten as one segment. A group takes as many
+/// adjacent segments as fit in `segment_bytes`.
 pub(crate) fn groups(segments: Vec<SegmentState>, segment_bytes: u32) -> Vec<Vec<SegmentState>> {
     let bytes_max = u64::from(segment_bytes.min(SEGMENT_BYTES_MAX));
     let mut groups: Vec<Vec<SegmentState>> = Vec::new();

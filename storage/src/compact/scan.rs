@@ -1,5 +1,5 @@
-//! Reading a log for compaction: its batches in order, verified, unpacked where they must be looked
-//! into, with rests in between so that those who wait for an answer do not notice.
+//! Reads a log for compaction: verified batches in order, decompressed where needed, and throttled
+//! so that client latency is not affected.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,25 +15,26 @@ use crate::log::state::SegmentState;
 use crate::segment::walk::Walk;
 use crate::store::Inner;
 
-/// Bytes read at a time while clients append: what comes meanwhile waits for no more than that.
+/// Read size while clients are appending. It bounds how long their writes wait behind a read.
 const SMALL_READ_BYTES: usize = 64 << 10;
-/// Bytes read at a time while nobody waits: fewer reads, less work for each byte.
+/// Read size while no client is appending. Larger reads cost less per byte.
 const READ_BYTES: usize = 256 << 10;
-/// From this size on a batch is unpacked, and packed, on a thread of its own.
+/// Batches of at least this size are decompressed and compressed on the blocking pool.
 const THREAD_FROM_BYTES: usize = 32 << 10;
-/// While clients append, a rest is as long as the work before it times this: 5 % of the time is work,
-/// and of a hundred requests those that meet it are no longer the slowest.
+/// While clients are appending, compaction pauses this many times as long as it worked. The 5 %
+/// duty cycle keeps it out of the p99 latency.
 const REST_FACTOR: u32 = 19;
-/// The same once compaction has not caught up for `PATIENCE`: the disk must not fill.
+/// The pause factor once compaction has been behind for `BEHIND_AFTER`, so that the disk does not
+/// fill up.
 const REST_FACTOR_BEHIND: u32 = 4;
 const PATIENCE: Duration = Duration::from_secs(300);
-/// And no longer than this.
+/// Upper bound for one pause.
 const REST_MAX: Duration = Duration::from_millis(50);
-/// A rate is kept by rests of this length at least, and the operator may change it after the longest.
+/// Bounds for one rate-limiting sleep. A changed limit takes effect after at most the upper bound.
 const PAID_MIN: Duration = Duration::from_millis(10);
 const PAID_MAX: Duration = Duration::from_secs(1);
 
-/// The regions of a segment from an offset on, verified.
+/// Reads and verifies index regions of a segment, starting at offset `from`.
 pub(crate) async fn read(
     log: &Log,
     segment: &SegmentState,
@@ -43,14 +44,13 @@ pub(crate) async fn read(
     log.verified_regions(segment.name(), from, pace.read_bytes).await?.ok_or(Stopped::Changed)
 }
 
-/// The batches of regions.
+/// Iterates over the batches in `regions`.
 pub(crate) fn batches(regions: &Regions) -> Walk<'_> {
-    // It starts with a batch, whatever its offset; after that the walk knows what to expect.
+    // A region starts with a batch, so accept any offset for the first one.
     Walk::new(&regions.block, regions.start, 0)
 }
 
-/// A batch's record section without compression. `None`: it cannot be unpacked within its bound, so
-/// it cannot be looked into.
+/// Decompresses a batch's records. Returns `None` if that fails or exceeds the size limit.
 pub(crate) async fn unpack(store: &Inner, batch: &CheckedBatch<'_>) -> Option<Vec<u8>> {
     let (codec, packed) = (batch.compression(), batch.record_bytes());
     debug_assert_ne!(codec, Compression::None);
@@ -65,7 +65,7 @@ pub(crate) async fn unpack(store: &Inner, batch: &CheckedBatch<'_>) -> Option<Ve
     unpacked.ok().flatten()
 }
 
-/// Work that may take long is better done elsewhere.
+/// Encodes and compresses a filtered batch, on the blocking pool if it is large.
 pub(crate) async fn pack(
     store: &Inner,
     thinned: protocol::batch::thin::Thinned,
@@ -76,15 +76,15 @@ pub(crate) async fn pack(
     store.world.blocking(move || thinned.pack().ok()).await.ok().flatten()
 }
 
-/// When to rest, and how long.
+/// Throttles compaction in favour of appends and to the configured I/O rate.
 pub(crate) struct Pace {
     since: Nanos,
     batches: u64,
-    /// How much is read at a time now.
+    /// The current read size.
     read_bytes: usize,
-    /// What compaction had read and written at the last rest.
+    /// Total bytes that compaction had read and written at the last pause.
     moved: u64,
-    /// What it has read and written ahead of its rate, in bytes.
+    /// Bytes read and written in excess of the rate limit.
     owed: f64,
 }
 
@@ -94,7 +94,7 @@ impl Pace {
         Self { since, batches, read_bytes: SMALL_READ_BYTES, moved: moved(store), owed: 0.0 }
     }
 
-    /// After a piece of work: hands over, and rests if clients append.
+    /// Yields after a unit of work, and sleeps if clients are appending.
     pub(crate) async fn rest(&mut self, store: &Inner) -> Result<(), Stopped> {
         let took = store.world.now().since(self.since);
         let appended = store.counters.batches.get();
@@ -117,8 +117,7 @@ impl Pace {
         if store.refuses() { Err(Stopped::Changed) } else { Ok(()) }
     }
 
-    /// Rests until what was read and written has taken as long as the operator's rate wants
-    /// (`log.cleaner.io.max.bytes.per.second`).
+    /// Sleeps until compaction I/O is within `log.cleaner.io.max.bytes.per.second`.
     async fn keep_rate(&mut self, store: &Inner) {
         let before = std::mem::replace(&mut self.moved, moved(store));
         self.owed += (self.moved - before) as f64;
@@ -138,7 +137,7 @@ impl Pace {
     }
 }
 
-/// What compaction has read and written since the store was opened, in bytes.
+/// Total bytes that compaction has read and written since the store was opened.
 fn moved(store: &Inner) -> u64 {
     store.counters.compact_in_bytes.get() + store.counters.compact_out_bytes.get()
 }

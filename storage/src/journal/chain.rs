@@ -1,5 +1,5 @@
-//! Where the journal ends, and whether that is a torn tail or corruption: the one decision on
-//! which everything acknowledged depends. A pure function of what was found (`docs/format.md` 3.5).
+//! Finds the end of the journal, and distinguishes a torn tail from corruption. All acknowledged
+//! data depends on this decision. It is a pure function of the ring scan (`docs/format.md` 3.5).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,25 +8,25 @@ use protocol::mutation::{self, Bug};
 use crate::journal::scan::{Found, RingScan};
 use crate::journal::superblock::Anchor;
 
-/// What is known before the ring is looked at.
+/// The inputs from the superblock, which are available before the ring is scanned.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Start {
     pub(crate) anchor: Anchor,
-    /// Everything below was synced when the superblock was written.
+    /// All positions below this were synced when the superblock was written.
     pub(crate) durable: u64,
-    /// Bytes of a ring file.
+    /// Size of a ring file in bytes.
     pub(crate) file_bytes: u64,
-    /// The newest incarnation the superblock knows.
+    /// The newest incarnation recorded in the superblock.
     pub(crate) incarnation: u32,
 }
 
-/// Groups that are missing although they were durable.
+/// A range of journal groups that were durable but are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// How many groups of the chain come before it.
+    /// Number of groups in the chain before the gap.
     pub(crate) after: usize,
     pub(crate) from: u64,
-    /// Where the chain goes on, or where the last durable byte was.
+    /// The position where the chain resumes, or the durable position if it does not.
     pub(crate) to: u64,
     /// How many groups are missing, if that is known.
     pub(crate) groups: Option<u64>,
@@ -36,44 +36,45 @@ pub(crate) struct Gap {
 /// Why groups are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Their blocks do not hold (R4).
+    /// Their blocks fail validation (R4).
     Damaged,
-    /// A valid group lies in the wrong place or a link does not fit (R5).
+    /// A valid group is at the wrong position, or a hash link does not match (R5).
     Discontinuous,
-    /// The device failed to read (R6).
+    /// The device returned a read error (R6).
     Unreadable,
 }
 
 /// How the journal ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// Nothing follows.
+    /// Nothing follows the last group.
     Clean,
-    /// Something that was never durable follows and is void (R3).
+    /// Writes that were never durable follow the last group and are discarded (R3).
     Torn,
     /// Durable groups at the end are lost.
     Lost,
 }
 
-/// The groups that count, in order.
+/// The valid sequence of journal groups to replay, in order.
 #[derive(Debug, Clone)]
 pub(crate) struct Chain {
     pub(crate) groups: Vec<Found>,
     pub(crate) gaps: Vec<Gap>,
     pub(crate) ending: Ending,
-    /// What the next group carries on from.
+    /// Position, sequence and previous hash for the next group.
     pub(crate) end: Anchor,
-    /// Everything below was synced: D.
+    /// All positions below this were synced (*D* in `docs/format.md` 3.5).
     pub(crate) durable: u64,
-    /// The newest incarnation seen anywhere.
+    /// The newest incarnation in any group or in the superblock.
     pub(crate) incarnation: u32,
-    /// Valid groups beyond the end, which are void.
+    /// Number of valid groups beyond the end of the chain, which are discarded.
     pub(crate) void: u32,
-    /// Beyond every valid group: where a journal with damage starts afresh.
+    /// The end of the highest valid group. A damaged journal resumes writing beyond it.
     pub(crate) highest: u64,
 }
 
-/// Decides. `bad` are sequences of groups whose extents do not hold.
+/// Builds the chain from a ring scan. `bad` holds the sequence numbers of groups whose extents
+/// failed their checksum.
 pub(crate) fn decide(start: &Start, scan: &RingScan, bad: &BTreeSet<u64>) -> Chain {
     let file_bytes = start.file_bytes;
     let mut by_sequence: BTreeMap<u64, Vec<Found>> = BTreeMap::new();
@@ -119,7 +120,7 @@ pub(crate) fn decide(start: &Start, scan: &RingScan, bad: &BTreeSet<u64>) -> Cha
             chain.ending = Ending::Lost;
             break;
         };
-        // The gap's far side becomes the link: its predecessor's hash is what it says.
+        // Resume at the first group after the gap, and accept its `prev_hash` as is.
         chain.end = Anchor {
             position: next.header.position,
             sequence: next.header.sequence,
@@ -135,8 +136,8 @@ pub(crate) fn decide(start: &Start, scan: &RingScan, bad: &BTreeSet<u64>) -> Cha
     chain
 }
 
-/// The group that continues the chain at `end`: of two, that of the newer incarnation, which found
-/// that the older one does not count and went on in the next ring file.
+/// The group that continues the chain at `end`. If there are two, the newer incarnation wins: it
+/// discarded the older group during recovery and continued in the next ring file.
 fn linked(
     by_sequence: &BTreeMap<u64, Vec<Found>>,
     end: &Anchor,
@@ -147,7 +148,8 @@ fn linked(
     let fits = |found: &&Found| {
         let header = &found.header;
         if mutation::on(Bug::RecycledGroupsAccepted) {
-            // A link of one byte and no look at incarnations: a recycled ring's old groups pass.
+            // Seeded bug: compare one byte of the hash and ignore incarnations, which accepts stale
+            // groups of a reused ring.
             return header.prev_hash as u8 == end.prev_hash as u8 || header.position < end.position;
         }
         header.prev_hash == end.prev_hash
@@ -162,10 +164,10 @@ fn linked(
         .copied()
 }
 
-/// The group where the chain goes on after a gap.
+/// The group at which the chain resumes after a gap.
 ///
-/// An abandoned tail of the same incarnation may lie there too: its groups count only if that
-/// incarnation itself knew bytes beyond the gap to be durable.
+/// An abandoned tail may also lie beyond the gap. An incarnation's groups are therefore accepted
+/// only if that incarnation recorded a durable position past the start of the gap.
 fn beyond_gap(by_sequence: &BTreeMap<u64, Vec<Found>>, end: &Anchor, newest: u32) -> Option<Found> {
     if mutation::on(Bug::CorruptionTruncated) {
         return None;
@@ -201,7 +203,7 @@ fn beyond_gap(by_sequence: &BTreeMap<u64, Vec<Found>>, end: &Anchor, newest: u32
 fn gap(scan: &RingScan, chain: &Chain, next: Option<&Found>, file_bytes: u64) -> Gap {
     let from = chain.end.position;
     let misplaced = scan.misplaced.iter().any(|found| found.header.sequence == chain.end.sequence);
-    // The next group itself is there, but does not continue this chain.
+    // A group with the expected sequence exists, but does not link to this chain.
     let broken = next.is_some_and(|next| next.header.sequence == chain.end.sequence);
     let cause = if misplaced || broken {
         Cause::Discontinuous
@@ -219,7 +221,8 @@ fn gap(scan: &RingScan, chain: &Chain, next: Option<&Found>, file_bytes: u64) ->
     }
 }
 
-/// Whether a block that may be the next group's first says it is one and is damaged.
+/// Whether a block where the next group could start has a group header of this journal but is
+/// damaged.
 fn damaged_at_end(scan: &RingScan, chain: &Chain, file_bytes: u64) -> bool {
     let at_end = (chain.end.position % file_bytes) as u32;
     let slot = chain.groups.last().map(|found| found.slot);

@@ -1,30 +1,33 @@
-//! What a group carries: bytes of batches and every other change of a log (`docs/format.md` 3.3).
+//! Encoding and decoding of journal entries, which carry batch data and all other changes to a log
+//! (`docs/format.md` 3.3).
 
 use protocol::batch::HEADER_BYTES;
 
 use crate::bytes::{Decoder, Encode, Short};
 use crate::limits::ENTRY_HEADER_BYTES;
 
-/// The bytes begin inside a batch that an extent of the same group started.
+/// `Bytes` flag: the data continues an extent of the same group and may start in the middle of a
+/// batch.
 pub(crate) const FLAG_CONTINUES: u8 = 1;
-/// The bytes are in older groups as well, which will be released; they may begin inside a batch.
+/// `Bytes` flag: the data repeats bytes of older groups that are about to be released, and may
+/// start in the middle of a batch.
 pub(crate) const FLAG_REPEATED: u8 = 2;
-/// A truncated log starts where it ends.
+/// `Truncate` flag: the log is empty and starts at the truncation offset.
 pub(crate) const FLAG_EMPTIED: u8 = 1;
-/// A deleted log's directory is kept in `.stray`.
+/// `Delete` flag: the log's directory is moved to `.stray` instead of being removed.
 pub(crate) const FLAG_STRAY: u8 = 1;
 
-/// One entry, borrowed from the group's payload.
+/// A journal entry, borrowed from its group's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Entry<'a> {
-    /// Batches, or the rest of one, at a place in a segment.
+    /// Batch data, and its position in a segment.
     Bytes {
         run: Run,
         position: u32,
         kind: Carriage,
         bytes: &'a [u8],
     },
-    /// Batches that went straight to the segment.
+    /// Describes batches that were written directly to the segment.
     Extent {
         run: Run,
         write_start: u32,
@@ -49,13 +52,14 @@ pub(crate) enum Entry<'a> {
         epoch: i32,
         start: i64,
     },
-    /// Everything from `to` on is void; all that was below is in segments.
+    /// Discards all offsets from `to` on. All data below `to` is already in segment files.
     Truncate {
         log: u32,
         to: i64,
-        /// What was below is void as well: the log starts at `to`.
+        /// The offsets below are discarded too, and the log starts at `to`.
         emptied: bool,
-        /// The segment that ends earlier now, as in a checkpoint's record; nothing if none does.
+        /// The shortened segment, encoded as in a checkpoint record. Empty if no segment was
+        /// shortened.
         kept: &'a [u8],
     },
     LogStart {
@@ -86,12 +90,12 @@ pub(crate) enum Entry<'a> {
         first: i64,
         next: i64,
     },
-    /// Compaction put a segment in the place of those that start in `from..to`.
+    /// Compaction replaced the segments whose base offset is in `from..to` with a new segment.
     Swap {
         log: u32,
         from: i64,
         to: i64,
-        /// As in a checkpoint's record.
+        /// The new segment, encoded as in a checkpoint record.
         segment: &'a [u8],
     },
     /// Everything below `to` has been compacted.
@@ -108,14 +112,15 @@ pub(crate) enum Entry<'a> {
     },
 }
 
-/// How bytes come to be in a group.
+/// The kind of data in a `Bytes` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Carriage {
-    /// Whole batches, for the first time.
+    /// Whole batches that are journaled for the first time.
     Whole,
-    /// The rest of what an extent of the same group began; may begin inside a batch.
+    /// The remainder of an extent of the same group. May start in the middle of a batch.
     Continues,
-    /// Once more, because the groups that hold them are to be released; may begin inside a batch.
+    /// Data that is journaled again because its original groups are about to be released. May start
+    /// in the middle of a batch.
     Repeated,
 }
 
@@ -138,7 +143,7 @@ impl Carriage {
     }
 }
 
-/// Consecutive offsets of one log in one segment.
+/// A range of consecutive offsets of one log, within one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) log: u32,
@@ -148,18 +153,19 @@ pub(crate) struct Run {
     pub(crate) next: i64,
 }
 
-/// Bytes of a `Bytes` body before the batch bytes.
+/// Size of the fixed fields of a `Bytes` body, before the batch data.
 pub(crate) const BYTES_FIXED: usize = 32;
-/// Bytes of an `Extent` body before the headers.
+/// Size of the fixed fields of an `Extent` body, before the batch headers.
 pub(crate) const EXTENT_FIXED: usize = 48;
 
-/// An entry's header for a body of that size.
+/// Writes the header of an entry whose body has `body_bytes`.
 pub(crate) fn put_header(out: &mut impl Encode, kind: u8, flags: u8, body_bytes: usize) {
     out.put(&[kind, flags, 0, 0]);
     out.put_count(body_bytes);
 }
 
-/// The fixed front of a `Bytes` entry; the bytes follow.
+/// Writes the header and fixed fields of a `Bytes` entry. The caller appends the `count` data
+/// bytes.
 pub(crate) fn put_bytes_front(
     out: &mut impl Encode,
     run: &Run,
@@ -278,7 +284,7 @@ fn put_offset(out: &mut impl Encode, kind: u8, log: u32, to: i64) {
     out.put_i64(to);
 }
 
-/// Why a group's entries cannot be read though its checksums hold.
+/// Why the entries of a group with valid checksums cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryError {
     Short,
@@ -291,12 +297,12 @@ impl From<Short> for EntryError {
     }
 }
 
-/// The entries behind a group's table.
+/// An iterator over the entries of a group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Entries<'a>(Decoder<'a>);
 
 impl<'a> Entries<'a> {
-    /// `payload` from after the table of the previous group.
+    /// `payload` must start after the table of the previous group.
     pub(crate) const fn new(payload: &'a [u8]) -> Self {
         Self(Decoder(payload))
     }

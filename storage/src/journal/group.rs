@@ -1,4 +1,4 @@
-//! A journal group's header and the table of the group before it (`docs/format.md` 3.2).
+//! A journal group's header and its table of the previous group (`docs/format.md` 3.2).
 
 use crate::bytes::{Decoder, Encode, Short};
 use crate::checksum::seed;
@@ -9,10 +9,10 @@ use protocol::mutation::{self, Bug};
 pub(crate) const MAGIC: [u8; 4] = *b"CLG1";
 const VERSION: u16 = 1;
 
-/// What identifies a journal: every checksum is seeded with it.
+/// A journal's UUID. It seeds all checksums of the journal.
 pub(crate) type JournalId = [u8; 16];
 
-/// A group's header as written; sizes in bytes unless they say blocks.
+/// The header of a journal group. Sizes and positions are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupHeader {
     pub(crate) position: u64,
@@ -25,20 +25,20 @@ pub(crate) struct GroupHeader {
     pub(crate) previous_count: u32,
     pub(crate) entry_count: u32,
     pub(crate) wall_ms: i64,
-    /// `header crc << 32 | payload crc`: what the next group's `prev_hash` must be.
+    /// `header crc << 32 | payload crc`. The next group's `prev_hash` must equal it.
     pub(crate) hash: u64,
 }
 
 /// Why a block does not start a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoGroup {
-    /// All zeros where the header would be.
+    /// The header bytes are all zero.
     Zero,
-    /// Something else lies here: batch bytes, an abandoned payload.
+    /// The block holds other data, such as batch bytes or an abandoned payload.
     Other,
-    /// It says it is a group of this journal and its checksums do not hold.
+    /// The block has this journal's magic and id, but a checksum does not match.
     Damaged,
-    /// A group of this journal, in a version we do not know.
+    /// A group of this journal with an unsupported version.
     Newer,
 }
 
@@ -52,8 +52,8 @@ impl GroupHeader {
         group_blocks(self.payload_bytes as usize)
     }
 
-    /// Writes the header over the first 128 bytes of `group`, whose payload is in place and whose
-    /// end is padded. Returns the group's hash.
+    /// Computes the checksums and writes the header into the first 128 bytes of `group`, which must
+    /// already contain the padded payload. Returns the group's hash.
     pub(crate) fn seal(&mut self, journal: &JournalId, group: &mut [u8]) -> u64 {
         let payload_end = GROUP_HEADER_BYTES + self.payload_bytes as usize;
         let seeded = seed(journal, self.position);
@@ -84,7 +84,8 @@ impl GroupHeader {
         self.hash
     }
 
-    /// Reads the group that starts at the front of `bytes`, which reach to the end of its file.
+    /// Parses and verifies the group at the start of `bytes`, which must extend to the end of the
+    /// ring file.
     pub(crate) fn parse(journal: &JournalId, bytes: &[u8]) -> Result<Self, NoGroup> {
         let Some(header) = bytes.get(..GROUP_HEADER_BYTES) else {
             return Err(NoGroup::Other);
@@ -94,7 +95,7 @@ impl GroupHeader {
             return Err(if zero { NoGroup::Zero } else { NoGroup::Other });
         }
         if mutation::on(Bug::ZeroChecksumEndsJournal) && header[8..12] == [0; 4] {
-            // A checksum field of zero taken for the end of the log.
+            // Seeded bug: treat a zero checksum field as the end of the journal.
             return Err(NoGroup::Zero);
         }
         Self::parse_own(journal, header, bytes).map_err(|()| NoGroup::Damaged).and_then(|it| it)
@@ -151,7 +152,7 @@ impl GroupHeader {
     }
 }
 
-/// Blocks of a group with that much payload.
+/// Size in blocks of a group with `payload_bytes` of payload.
 pub(crate) fn group_blocks(payload_bytes: usize) -> u32 {
     let blocks = (GROUP_HEADER_BYTES + payload_bytes).div_ceil(BLOCK_BYTES as usize);
     u32::try_from(blocks).expect("a group is far smaller than its ring file")
@@ -161,7 +162,7 @@ const fn hash_of(header_crc: u32, payload_crc: u32) -> u64 {
     (header_crc as u64) << 32 | payload_crc as u64
 }
 
-/// Which offsets of which log a group carried.
+/// An offset range of one log that a group contained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TableRow {
     pub(crate) log: u32,

@@ -1,39 +1,40 @@
-//! Finding groups in ring files: every block is looked at, nothing is believed by its place alone.
+//! Scans ring files for journal groups. Every block is checked; no group is trusted because of its
+//! position alone.
 
 use crate::journal::group::{GroupHeader, JournalId, NoGroup};
 use crate::limits::BLOCK_BYTES;
 
-/// A group whose checksums hold, and where it was found.
+/// A group with valid checksums, and its location in the ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Found {
     pub(crate) header: GroupHeader,
     /// The ring file it was found in.
     pub(crate) slot: u32,
-    /// Bytes into that file.
+    /// Byte offset in that file.
     pub(crate) at: u32,
 }
 
-/// What a ring holds.
+/// The result of scanning all ring files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RingScan {
-    /// Groups in their place.
+    /// Valid groups at their correct position.
     pub(crate) groups: Vec<Found>,
-    /// Groups whose checksums hold but which lie where they do not belong (R5).
+    /// Groups with valid checksums at the wrong position or in the wrong file (R5).
     pub(crate) misplaced: Vec<Found>,
-    /// Blocks that say they start a group of this journal and do not: (slot, bytes into the file).
+    /// Blocks with a group header of this journal that fails validation, as (slot, byte offset).
     pub(crate) damaged: Vec<(u32, u32)>,
-    /// Blocks the device would not give (R6), and what they count as: damaged.
+    /// Number of read errors (R6). Unreadable blocks count as damaged.
     pub(crate) unreadable: u32,
-    /// Those blocks: (slot, bytes into the file).
+    /// The unreadable blocks, as (slot, byte offset).
     pub(crate) unreadable_blocks: Vec<(u32, u32)>,
     /// Ring files that begin with a block of zeros.
     pub(crate) blank: Vec<u32>,
-    /// A group of a newer format lies here.
+    /// Whether a group with a newer format version was found.
     pub(crate) newer: bool,
 }
 
 impl RingScan {
-    /// Adds what one ring file holds. `unreadable` blocks were read as zeros.
+    /// Scans one ring file. Unreadable blocks must be filled with zeros.
     pub(crate) fn add(&mut self, journal: &JournalId, slot: u32, file: &[u8]) {
         let file_bytes = file.len() as u64;
         let front = file.get(..BLOCK_BYTES as usize).unwrap_or(file);

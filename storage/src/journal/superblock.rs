@@ -1,4 +1,5 @@
-//! Where recovery starts, in four copies (`docs/format.md` 2).
+//! The superblock, which is stored in four copies and records where recovery starts
+//! (`docs/format.md` 2).
 
 use protocol::crc::crc32c;
 
@@ -11,38 +12,39 @@ use crate::limits::{
 const MAGIC: [u8; 8] = *b"CORELOGS";
 const VERSION: u32 = FORMAT_VERSION;
 
-/// The newest checkpoint and the group that follows it.
+/// Identifies the latest checkpoint and the first journal group to replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Superblock {
     pub(crate) journal: JournalId,
     pub(crate) sequence: u64,
     pub(crate) shard: u32,
-    /// The checksum of the superblock before this one.
+    /// The checksum of the previous superblock.
     pub(crate) parent_crc: u32,
-    /// Bytes of every ring file.
+    /// Size of each ring file in bytes.
     pub(crate) file_bytes: u64,
-    /// 0: none yet.
+    /// The checkpoint number, or 0 if there is none yet.
     pub(crate) checkpoint: u64,
     pub(crate) replay: Anchor,
     pub(crate) durable: u64,
     pub(crate) incarnation: u32,
-    /// The directory it was made in, as the manifest names it.
+    /// The UUID of the log directory, as in the manifest.
     pub(crate) directory: [u8; 16],
-    /// How many ring files there are, slots from 0 on; 0: nobody counted them.
+    /// Number of ring files, in slots from 0 up. 0 if they were not counted.
     pub(crate) ring_files: u32,
     pub(crate) ring_state: RingState,
-    /// Its own checksum, as found or as written.
+    /// This superblock's checksum, as read or last written.
     pub(crate) crc: u32,
 }
 
-/// What is known of how the counted ring files begin.
+/// Whether a ring file that starts with a block of zeros indicates data loss (`docs/format.md`
+/// 3.1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RingState {
-    /// Nothing: an older release made them.
+    /// An older release created the ring files, so they may start with zeros.
     Unknown,
-    /// With a group, or with a mark where there is none yet: never with zeros.
+    /// Every counted file starts with a group or a marker, never with zeros.
     Marked,
-    /// The same, but one did begin with zeros, and the start that found it has not ended.
+    /// Like `Marked`, but a zeroed file was found and the recovery that found it has not finished.
     Wiped,
 }
 
@@ -64,27 +66,27 @@ impl RingState {
     }
 }
 
-/// Where a chain of groups begins or goes on.
+/// A point in the group chain: the expected position, sequence and previous hash of the next group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Anchor {
     /// Where the next group starts, unless it moves to the next generation.
     pub(crate) position: u64,
-    /// The sequence it has.
+    /// The next group's sequence number.
     pub(crate) sequence: u64,
-    /// The hash of the group before it.
+    /// The hash of the preceding group.
     pub(crate) prev_hash: u64,
 }
 
-/// Why a copy is not believed.
+/// Why a superblock or manifest page was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadPage {
     Damaged,
-    /// Intact, of another format version.
+    /// The page is intact but has another format version.
     Version(u32),
 }
 
 impl Superblock {
-    /// The block to write; sets [`Self::crc`].
+    /// Encodes the superblock as one block and updates [`Self::crc`].
     pub(crate) fn encode(&mut self) -> Vec<u8> {
         let mut page = Vec::with_capacity(PAGE_BYTES);
         page.put(&MAGIC);
@@ -142,7 +144,7 @@ impl Superblock {
         })
     }
 
-    /// The newest believable copy of a superblock file, and how many copies are damaged.
+    /// Returns the newest valid copy in a superblock file, and the number of damaged copies.
     pub(crate) fn choose(file: &[u8]) -> Result<(Self, u32), BadPage> {
         let mut newest: Option<Self> = None;
         let mut damaged = 0;
@@ -160,15 +162,15 @@ impl Superblock {
     }
 }
 
-/// Puts the checksum of a page, computed with the field zero, at byte 12.
+/// Computes the checksum of a page whose checksum field is zero, and stores it at byte 12.
 pub(crate) fn sign(page: &mut [u8]) -> u32 {
     let crc = crc32c(page);
     page[12..16].copy_from_slice(&crc.to_le_bytes());
     crc
 }
 
-/// Checks magic, checksum and version of a page, in the order that lets another version be told
-/// from damage. Returns the checksum.
+/// Verifies a page and returns its checksum. The checksum is checked before the version, so that
+/// corruption is not reported as another version.
 pub(crate) fn verify(page: &[u8], magic: [u8; 8], version: u32) -> Result<u32, BadPage> {
     if page.len() < PAGE_BYTES || page[..8] != magic {
         return Err(BadPage::Damaged);

@@ -1,4 +1,5 @@
-//! Appending: order is fixed, bytes are in memory and on their way when it returns.
+//! The append path. When an append returns, its order is fixed and its bytes are in memory and
+//! queued for the journal.
 
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
@@ -24,52 +25,53 @@ use crate::store::flush::EVICT_TRIES;
 use crate::store::gather::PendingRun;
 use crate::store::{Inner, Ticket, count};
 
-/// What comes next begins a run.
+/// Value of `open_run` that makes the next append start a new run.
 const NO_RUN: (u64, usize) = (0, 0);
 
-/// Where a batch comes from.
+/// The source of an appended batch, like Kafka's `AppendOrigin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// A client: the log gives out the offsets.
+    /// A producer. The log assigns the offsets.
     Client,
-    /// The coordinator of a transaction, which ends it: see [`Log::end_transaction`].
+    /// A transaction coordinator that writes a marker; see [`Log::end_transaction`].
     Coordinator,
-    /// The partition's leader, of which this log is a copy: the batch keeps its offsets and epoch. It
-    /// may leave offsets out, as a compacted log does, but not begin below the log's end, nor may its
-    /// epoch be older than the last record's.
+    /// The partition leader, on a follower. The batch keeps its offsets and leader epoch. It may
+    /// skip offsets, as in a compacted log, but must not start below the log end or have an older
+    /// epoch than the last record.
     Replica,
 }
 
-/// What an append needs to know besides the batch.
+/// The parameters of an append.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendContext {
-    /// The leader epoch to stamp; for [`Origin::Replica`] the batch's own is kept.
+    /// The leader epoch to stamp on the batch. Ignored for [`AppendOrigin::Replica`].
     pub epoch: LeaderEpoch,
-    /// Wall clock, milliseconds since 1970.
+    /// The current time in milliseconds since the Unix epoch.
     pub now_ms: i64,
     /// Where the batch comes from.
     pub origin: Origin,
-    /// The largest record timestamp, if the caller looked at the records and the batch's header
-    /// says otherwise.
+    /// The largest record timestamp, if the caller parsed the records and found that it differs
+    /// from the batch header.
     pub max_timestamp: Option<i64>,
 }
 
-/// What became of a batch.
+/// The result of an append, like Kafka's `LogAppendInfo`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
     /// The first record's offset.
     pub base_offset: Offset,
     /// The offset after the last record.
     pub next_offset: Offset,
-    /// The append time, if the topic keeps that instead of the producer's.
+    /// The append time in milliseconds, if the topic uses `LogAppendTime`.
     pub log_append_time_ms: Option<i64>,
-    /// The batch had been appended before; this is what it got then.
+    /// Whether the batch is a duplicate. If so, the offsets and time are those of the original
+    /// append.
     pub duplicate: bool,
-    /// When this is durable, so is the batch.
+    /// The batch is durable once this ticket is.
     pub ticket: Ticket,
 }
 
-/// The header as it is stored.
+/// A batch header with the offset, epoch and timestamps that the log stores.
 struct Stamped {
     bytes: [u8; HEADER_BYTES],
 }
@@ -81,10 +83,11 @@ impl Stamped {
 }
 
 impl Log {
-    /// Appends a batch: its order is fixed when this returns, and it is durable when its ticket is.
+    /// Appends a batch. Its order is fixed when this returns, and it is durable once its ticket is.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was changed.
+    /// Fails if the batch violates producer sequencing or a topic limit, or if the log cannot
+    /// accept writes; see [`AppendError`]. The log is then unchanged.
     pub fn append(
         &self,
         batch: &CheckedBatch<'_>,
@@ -93,12 +96,12 @@ impl Log {
         self.append_received(batch, context, None)
     }
 
-    /// The same for a batch that lies in `memory`, which the log may keep: as long as the batch is in
-    /// its cache, so little else should lie there. A large batch that begins at a block boundary of
-    /// the memory is not copied.
+    /// Like [`Log::append`], for a batch inside `memory`. A large, block-aligned batch is not
+    /// copied. The log then keeps `memory` alive while the batch is cached, so it should contain
+    /// little else.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was changed.
+    /// The same as for [`Log::append`].
     pub fn append_received(
         &self,
         batch: &CheckedBatch<'_>,
@@ -131,10 +134,11 @@ impl Log {
         let stamped = stamp(batch, &context, config, base);
         let kept = memory.and_then(|it| Kept::of(it, batch, store.config.tuning.keep_bytes));
         let (segment, from, to) = self.put(&store, batch, &stamped, &context, kept);
-        // A marker is a run of its own: of a large run the journal may have the headers only.
+        // A marker gets its own run, because the journal may store only the batch headers of a
+        // large run.
         let is_marker = batch.is_control();
         let mut open_run = if is_marker { NO_RUN } else { self.0.open_run.get() };
-        // From the end on: offsets that were left out are not lost.
+        // Start the run at the log end, so that recovery does not treat skipped offsets as lost.
         let run = Run { log: self.0.id, segment, first: end, next };
         let pending = PendingRun { log: self.clone(), run, from, to };
         let group_bytes = store.config.tuning.group_bytes;
@@ -157,7 +161,7 @@ impl Log {
         })
     }
 
-    /// What must hold before anything else is looked at.
+    /// Checks the log's state and the batch's size, timestamps and offsets.
     fn admit(
         &self,
         batch: &CheckedBatch<'_>,
@@ -204,7 +208,8 @@ impl Log {
         Ok(())
     }
 
-    /// Refuses what an idempotent producer must not send, finds what it sent before.
+    /// Validates the producer's epoch and sequence. Returns the original result if the batch is a
+    /// duplicate.
     fn duplicate(
         &self,
         batch: &CheckedBatch<'_>,
@@ -219,7 +224,7 @@ impl Log {
         let (Some(first_sequence), Some(last_sequence)) =
             (producer.base_sequence, producer.last_sequence)
         else {
-            // Written in the producer's name, without a number to go by.
+            // The batch was written on behalf of the producer and has no sequence number.
             return match state.producers.epoch(id) {
                 Some(current) if epoch < current => Err(AppendError::ProducerFenced { current }),
                 _ => Ok(None),
@@ -240,7 +245,7 @@ impl Log {
                     next_offset: offset(known.last + 1),
                     log_append_time_ms: append_time.then_some(known.timestamp),
                     duplicate: true,
-                    // The first copy may still be on its way.
+                    // The original batch may not be durable yet.
                     ticket: self.last_ticket(),
                 }))
             }
@@ -251,7 +256,8 @@ impl Log {
         }
     }
 
-    /// Starts a new segment if the active one is full, old, or cannot count that far.
+    /// Rolls a new segment if the active one is full or too old, or if the relative offset would
+    /// overflow.
     fn roll_if_needed(
         &self,
         store: &Inner,
@@ -269,7 +275,7 @@ impl Log {
                 Some(active) => {
                     let mut end = u64::from(append_at.unwrap_or(active.append_position()));
                     if bytes >= store.config.tuning.keep_bytes {
-                        // It may begin on the next block.
+                        // A zero-copy batch may be padded to the next block.
                         end = end.next_multiple_of(BLOCK_BYTES as u64);
                     }
                     end += bytes as u64;
@@ -281,20 +287,22 @@ impl Log {
             }
         };
         if roll {
-            // Segments follow one another without a gap, unless it is more than they can count.
+            // The new segment starts at the log end, unless the gap would overflow a relative
+            // offset.
             let end = self.0.state.borrow().end;
             let start = if base - end > i64::from(i32::MAX) { base } else { end };
             self.roll(store, start, now_ms);
         }
     }
 
-    /// `segment.ms`, less this segment's share of the jitter.
+    /// `segment.ms` minus the active segment's jitter.
     pub(crate) fn segment_age_max(&self, config: &LogConfig) -> i64 {
-        // No record of a compacted log may wait longer in a segment that is not sealed.
+        // A compacted log must roll within `max.compaction.lag.ms`, since only sealed segments are
+        // compacted.
         let lag_max_ms = config.compaction.map_or(i64::MAX, |it| it.lag_max_ms);
         let age_max_ms = config.segment_ms.min(lag_max_ms);
         let spread = config.segment_jitter_ms.clamp(0, age_max_ms.max(0));
-        // The same for one segment however often it is asked.
+        // Derive the jitter from the segment, so that every call returns the same value.
         let seed = self.0.state.borrow().active().map_or(0, |it| it.base) ^ i64::from(self.0.id);
         let mixed = (seed as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
         let jitter = if spread > 0 { mixed as i64 % spread } else { 0 };
@@ -322,8 +330,8 @@ impl Log {
         store.say(self, &Entry::Roll { log: self.0.id, sealed_base, sealed_bytes, base });
     }
 
-    /// Brings the batch to its place, `kept` without a copy, and takes note of it; returns segment
-    /// and place.
+    /// Adds the batch to the active segment's tail, without copying `zero_copy`, and updates the
+    /// log state. Returns the segment's base offset and the batch's start and end positions.
     fn put(
         &self,
         store: &Inner,
@@ -368,7 +376,7 @@ impl Log {
         (segment, from, from + bytes)
     }
 
-    /// Copies a batch, header and records, behind the last one; returns where it begins.
+    /// Copies a batch (header and records) to the end of the tail. Returns its start position.
     fn put_copied(&self, store: &Inner, part: &mut Part, batch: [&[u8]; 2]) -> u32 {
         let (base, from) = (part.base, part.append_at);
         let bytes = (batch[0].len() + batch[1].len()) as u32;
@@ -387,7 +395,8 @@ impl Log {
         from
     }
 
-    /// Puts a batch behind the last one, or on the next block, as its memory wants it: see [`Kept`].
+    /// Appends a batch without copying its middle blocks, padding first if its alignment requires
+    /// it (see [`ZeroCopyBlocks`]). Returns its start position.
     fn put_kept(&self, store: &Inner, part: &mut Part, batch: [&[u8]; 2], kept: Kept) -> u32 {
         if !kept.continues(part.append_at) {
             part.pad();
@@ -397,7 +406,7 @@ impl Log {
         let (first, rest) = records.split_at(kept.before - header.len());
         let last = &rest[kept.blocks.len()..];
         let mut made = |start, capacity| store.chunk_made((self.0.id, base, start), capacity);
-        // Room for this batch's last block and the next one's first.
+        // Two blocks hold this batch's last block and the next batch's first.
         for bytes in [header, first] {
             part.push(&store.world, bytes, 2 * BLOCK_BYTES, &mut made);
         }
@@ -406,14 +415,14 @@ impl Log {
         from
     }
 
-    /// How large a chunk is worth it: it doubles with the log's traffic, and many busy logs get
-    /// less each.
+    /// The size of the next chunk. It doubles with the log's traffic, and is smaller when many logs
+    /// are dirty.
     fn next_chunk_bytes(&self, store: &Inner, batch_bytes: u32) -> usize {
         let busy = store.memory.dirty.borrow().len().max(1) as u64;
         let share = (store.config.unflushed_bytes / 2 / busy) as usize;
         let most = share.clamp(BLOCK_BYTES, store.config.tuning.chunk_bytes);
         let wanted = self.0.chunk_bytes.get().max(batch_bytes as usize);
-        // Powers of two, as the pool keeps them.
+        // Round down to a power of two, to match the pool's sizes.
         let wanted = wanted.min(most);
         1 << wanted.max(BLOCK_BYTES).ilog2()
     }
@@ -430,23 +439,24 @@ impl Inner {
         }
     }
 
-    /// A log got a new chunk.
+    /// Adds a log's new chunk to the cache accounting and eviction order.
     pub(crate) fn chunk_made(&self, place: crate::store::CachedChunk, capacity: usize) {
         self.memory.cached.set(self.memory.cached.get() + capacity as u64);
         self.memory.cache_order.borrow_mut().push_back(place);
     }
 }
 
-/// The part of a batch that stays in the memory it was received in: whole blocks, without the one that
-/// has the stamped header, and the last, which the next batch may share.
+/// The whole blocks of a batch that stay in its receive buffer. Excludes the first block, whose
+/// header is stamped, and the last partial block, which the next batch may share.
 struct Kept {
     blocks: Chunk,
-    /// Bytes of the batch before them.
+    /// Number of batch bytes before `blocks`.
     before: usize,
 }
 
 impl Kept {
-    /// What can be kept of a batch in `memory`, if it has at least `bytes_min`.
+    /// The blocks of `batch` that can stay in `memory`, if the batch has at least `bytes_min`
+    /// bytes.
     fn of(memory: &Bytes, batch: &CheckedBatch<'_>, bytes_min: usize) -> Option<Self> {
         let bytes = batch.bytes();
         if bytes.len() < bytes_min {
@@ -459,20 +469,20 @@ impl Kept {
         Some(Self { blocks, before })
     }
 
-    /// Whether the blocks are blocks in the segment as well if the batch begins at `position`. So it is
-    /// with batches that follow one another in one frame.
+    /// Whether `blocks` is block-aligned in the segment if the batch starts at `position`. This
+    /// holds for consecutive batches of one frame.
     const fn continues(&self, position: u32) -> bool {
         (position as usize + self.before).is_multiple_of(BLOCK_BYTES)
     }
 
-    /// The same, if need be after padding.
+    /// Whether `blocks` is block-aligned at `position`, or after padding to the next block.
     const fn fits(&self, position: u32) -> bool {
         self.continues(position) || self.before.is_multiple_of(BLOCK_BYTES)
     }
 }
 
-/// The size of a chunk for one batch that will go straight to its segment: if it fills most of it,
-/// and if the log may have chunks of that size.
+/// The size of a dedicated chunk for a batch that is written directly to its segment. `None` if the
+/// batch would fill too little of it, or the log may not use chunks that large.
 fn own_chunk_bytes(store: &Inner, batch_bytes: u32, chunk_bytes_max: usize) -> Option<usize> {
     let bytes = batch_bytes as usize;
     let own = bytes.next_power_of_two().min(store.config.tuning.chunk_bytes);
@@ -480,7 +490,7 @@ fn own_chunk_bytes(store: &Inner, batch_bytes: u32, chunk_bytes_max: usize) -> O
     (fits && 4 * bytes >= 3 * own).then_some(own)
 }
 
-/// The batch's header with offset, epoch and timestamps as this log stores them.
+/// Builds the batch header with the offset, leader epoch and timestamps that this log stores.
 fn stamp(
     batch: &CheckedBatch<'_>,
     context: &AppendContext,
@@ -510,7 +520,7 @@ fn stamp(
     Stamped { bytes }
 }
 
-/// Where the attributes stand in a batch header.
+/// Offset of the attributes in a batch header.
 const ATTRIBUTES_AT: usize = CRC_COVERS_FROM;
-/// Where the largest timestamp stands in a batch header.
+/// Offset of the max timestamp in a batch header.
 const MAX_TIMESTAMP_AT: usize = 35;

@@ -1,5 +1,5 @@
-//! Reading from segments: regions are found through index pages, read whole, and verified before
-//! anybody sees a byte of them.
+//! Reads from segment files. Regions are located through the index, read whole, and verified
+//! against their checksums before any data is returned.
 
 mod cache;
 
@@ -23,10 +23,10 @@ use crate::segment::index::{BadIndex, Identity, IndexEntry, IndexPage};
 use crate::store::files::FileKey;
 use crate::store::{Inner, Rule, count};
 
-/// The most that is read before anybody asked, unless a single region is larger.
+/// Maximum read-ahead in bytes, unless a single region is larger.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
 
-/// Index entries to choose regions from.
+/// A run of index entries, from an index page or from the pending entries, and where it ends.
 struct Choice {
     entries: Vec<IndexEntry>,
     end_position: u32,
@@ -53,7 +53,7 @@ impl From<&IndexPage> for Choice {
 }
 
 impl Log {
-    /// Reads from disk what memory does not hold.
+    /// Reads data that is not in memory from disk.
     pub(crate) async fn read_disk(
         &self,
         from: Offset,
@@ -69,7 +69,7 @@ impl Log {
             let base = self.with_state(|state| state.segments.get(at).map(|it| it.base));
             let Some(base) = base else { continue };
             if store.memory.reads.await_coming(self.0.id, wanted.from).await {
-                // Much may have changed meanwhile.
+                // The log may have changed while waiting, so start over.
                 continue;
             }
             let Some(regions) = self.regions(base, wanted.from, wanted.max_bytes).await? else {
@@ -80,19 +80,19 @@ impl Log {
                     self.read_ahead(&store, &regions, &wanted, outcome.next.get());
                     return Ok(outcome);
                 }
-                // What compaction removed.
+                // Compaction removed these offsets.
                 None => from = offset(regions.end_offset),
             }
         }
     }
 
-    /// Somebody was answered from `regions` and will ask for `next`. If he goes on reading, and that is
-    /// not there, it is read while he is busy with what he got, unless the disk has too much to do.
+    /// Prefetches from `next` after a read served from `regions`. Only does so if the reader is
+    /// sequential, the data is not cached and the disk is not overloaded.
     fn read_ahead(&self, store: &Rc<Inner>, regions: &Regions, wanted: &Wanted, next: i64) {
         let (id, base) = (self.0.id, regions.base);
         let goes_on = store.memory.reads.goes_on(id, wanted.from, next);
         let more = self.with_state(|state| state.segment(base).is_some_and(|it| next < it.end));
-        // A device that is read as fast as it can lets writers wait for seconds.
+        // Reads that saturate the device can delay writes by seconds.
         let busy = store.disk_is_slow();
         if !goes_on
             || !more
@@ -103,17 +103,17 @@ impl Log {
             return;
         }
         let (log, store) = (self.clone(), Rc::clone(store));
-        // Nobody has lent it the memory that he may ask for.
+        // Read-ahead is not charged to fetch memory, so cap it.
         let bytes_wanted = wanted.max_bytes.min(AHEAD_BYTES_MAX);
         store.world.clone().spawn(TaskClass::Serve, async move {
-            // Whoever asks for it meets the error himself.
+            // Ignore errors: the real read of this range will report them.
             let _unless_damaged = log.read_regions(&store, base, next, bytes_wanted).await;
             store.memory.reads.is_here(id);
         });
     }
 
-    /// The regions of a segment from the one that holds `from` on: at least one, about
-    /// `bytes_wanted`. `None`: the segment changed meanwhile.
+    /// Returns about `bytes_wanted` of regions, at least one, starting with the one that contains
+    /// `from`. Uses the cache if possible. `None` if the segment changed in the meantime.
     async fn regions(
         &self,
         base: i64,
@@ -123,7 +123,7 @@ impl Log {
         let store = self.0.store.upgrade().ok_or(ReadError::Deleted)?;
         let cached = store.memory.reads.regions(self.0.id, base, from);
         if let Some(regions) = &cached {
-            // Regions at the end may have grown since.
+            // The segment may have grown since its last regions were cached.
             let whole = self.with_state(|state| {
                 state.segment(base).is_some_and(|it| it.end == regions.end_offset)
             });
@@ -134,7 +134,7 @@ impl Log {
         self.read_regions(&store, base, from, bytes_wanted).await
     }
 
-    /// The same from disk, and kept for whoever goes on.
+    /// Like `regions`, but always reads from disk, and caches the result.
     async fn read_regions(
         &self,
         store: &Rc<Inner>,
@@ -151,7 +151,8 @@ impl Log {
         Ok(found)
     }
 
-    /// The same from disk, and not kept for others. `None`: the segment is not `name` any more.
+    /// Reads and verifies regions from disk without caching them. `None` if the segment was
+    /// replaced or truncated.
     pub(crate) async fn verified_regions(
         &self,
         name: SegmentName,
@@ -162,7 +163,7 @@ impl Log {
         let (base, cuts) = (name.base, self.cuts());
         let changed = || self.segment_name(base) != Some(name) || self.cuts() != cuts;
         let Some(choice) = self.choose(&store, base, from).await? else { return Ok(None) };
-        // Compaction may have removed what lay before the first entry.
+        // Compaction may have removed the offsets before the first entry.
         let first = choice.entries.partition_point(|it| base + i64::from(it.relative) <= from);
         let first = first.saturating_sub(1);
         if choice.entries.is_empty() || changed() {
@@ -191,12 +192,13 @@ impl Log {
             block,
         };
         if let Some(damaged) = first_damaged(&regions, &choice, first) {
-            // Another read has found it meanwhile, and where the loss begins.
+            // A concurrent read has already quarantined this range.
             if let Some(lost) = self.with_state(|state| state.quarantined_at(from)) {
                 return Err(ReadError::Lost(from..lost.end));
             }
             let entry = choice.entries[damaged];
-            // Of a region with a loss in it that is known, what lies before may be in memory yet.
+            // If part of this region is already quarantined, the data before that part may still be
+            // in memory.
             let known = self.with_state(|state| state.lost_before(from)).unwrap_or(base);
             let lost = (base + i64::from(entry.relative)).max(known)
                 ..choice.region_end_offset(damaged, base);
@@ -209,7 +211,7 @@ impl Log {
             if damaged == first {
                 return Err(ReadError::Lost(lost));
             }
-            // What lies before the damage is good.
+            // Return the intact regions before the corrupt one.
             regions.end = choice.region_end(damaged - 1);
             regions.end_offset = lost.start;
             regions.entries.truncate(damaged - first);
@@ -218,8 +220,7 @@ impl Log {
         Ok(Some(Rc::new(regions)))
     }
 
-    /// Whether a region that was read is still what the state says: the open one may have grown
-    /// while it was read.
+    /// Whether `entry` still matches the log state. The open region may have grown during the read.
     fn unchanged(&self, base: i64, entry: &IndexEntry) -> bool {
         self.with_state(|state| {
             state.segment(base).is_some_and(|segment| {
@@ -229,7 +230,7 @@ impl Log {
         })
     }
 
-    /// For a look-up by time: the regions from `from` on that may hold it.
+    /// For a timestamp lookup: the first regions at or after `from` that may contain `timestamp`.
     pub(crate) async fn regions_for_time(
         &self,
         base: i64,
@@ -248,7 +249,7 @@ impl Log {
                 return Ok(None);
             }
             if pages > 0 && paged_timestamp >= timestamp {
-                // The first page whose timestamps reach that far.
+                // Binary search for the first page whose max timestamp is at least `timestamp`.
                 let (mut low, mut high) = (0, pages - 1);
                 while low < high {
                     let middle = low + (high - low) / 2;
@@ -271,7 +272,7 @@ impl Log {
         }
     }
 
-    /// The index entries around an offset. `None`: the segment is gone.
+    /// The index entries around offset `from`. `None` if the segment no longer exists.
     async fn choose(
         &self,
         store: &Rc<Inner>,
@@ -295,7 +296,7 @@ impl Log {
         Ok(self.find_page(store, base, from).await?.map(|page| Choice::from(&*page)))
     }
 
-    /// The last page that starts at or before an offset, or the first one.
+    /// The last index page that starts at or before `from`, or else the first page.
     pub(crate) async fn find_page(
         &self,
         store: &Rc<Inner>,
@@ -318,7 +319,7 @@ impl Log {
             } else {
                 high = middle;
                 if middle == 0 {
-                    // Compaction removed what lay before it.
+                    // Compaction removed the offsets before the first page.
                     found = Some(page);
                 }
             }
@@ -326,8 +327,8 @@ impl Log {
         Ok(found)
     }
 
-    /// An index page; if it is damaged the segment's index is made anew. `None`: the segment or
-    /// its index changed meanwhile.
+    /// Reads an index page, and rebuilds the segment's index if the page is corrupt. `None` if the
+    /// segment or its index changed in the meantime.
     pub(crate) async fn page(
         &self,
         store: &Rc<Inner>,
@@ -373,7 +374,7 @@ impl Log {
                     BadIndex::Wrong => Rule::R8,
                     BadIndex::Foreign => Rule::R16,
                 };
-                tracing::warn!(%partition, base, number, ?bad, "index page rebuilt");
+                tracing::warn!(%partition, base, number, ?bad, "invalid index page; rebuilding the index");
                 store.hit(rule);
                 self.rebuild_index(store, base).await?;
                 Ok(None)
@@ -381,7 +382,7 @@ impl Log {
         }
     }
 
-    /// Bytes of a segment: from disk, and from memory where the disk does not have them yet.
+    /// Reads a byte range of a segment from disk, taking unflushed bytes from memory.
     pub(crate) async fn load(
         &self,
         store: &Rc<Inner>,
@@ -426,9 +427,9 @@ impl Log {
         Ok(block)
     }
 
-    /// Marks offsets as lost, here and in the journal.
+    /// Quarantines offsets in the log state and records that in the journal.
     pub(crate) fn lose(&self, store: &Inner, lost: Range<i64>, rule: Rule) {
-        tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost");
+        tracing::error!(partition = %self.partition(), first = lost.start, next = lost.end, "offsets are lost or corrupt; quarantining them");
         store.hit(rule);
         self.with_state_mut(|state| state.quarantine(lost.clone()));
         if !store.refuses() {
@@ -438,12 +439,12 @@ impl Log {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "it is what map_err hands over")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes it by value")]
 pub(crate) fn io_error(error: io::Error) -> ReadError {
     ReadError::Io(error.kind())
 }
 
-/// The first region whose checksum does not hold, as an index into the choice.
+/// The index in `index_slice` of the first region whose checksum does not match.
 fn first_damaged(regions: &Regions, choice: &Choice, first: usize) -> Option<usize> {
     (0..regions.entries.len()).map(|at| first + at).find(|&at| {
         let entry = &choice.entries[at];
@@ -453,7 +454,8 @@ fn first_damaged(regions: &Regions, choice: &Choice, first: usize) -> Option<usi
     })
 }
 
-/// `None`: no batch in there reaches that far.
+/// Selects the requested batches from `regions`. `None` if they all end before the requested
+/// offset.
 fn answer(regions: &Regions, wanted: &Wanted) -> Option<ReadOutcome> {
     let found = select(regions, regions.base, wanted, regions.end)?;
     let within = |range: Range<u32>| {
@@ -464,13 +466,13 @@ fn answer(regions: &Regions, wanted: &Wanted) -> Option<ReadOutcome> {
 }
 
 impl Inner {
-    /// A segment's file, for reading.
+    /// Opens a segment's log file for reading.
     pub(crate) async fn read_file(&self, log: &Log, base: i64) -> io::Result<Rc<runtime::File>> {
         let name = log.segment_name(base).ok_or(io::ErrorKind::NotFound)?;
         self.file_of(log, name, false).await
     }
 
-    /// A file of a segment, or its index.
+    /// Opens a segment's log file, or its index file if `index` is set, through the file cache.
     pub(crate) async fn file_of(
         &self,
         log: &Log,
@@ -491,13 +493,13 @@ impl Inner {
         let cuts = log.cuts();
         let file = self.disk.open(path, options).await?;
         if log.segment_name(name.base) != Some(name) || log.cuts() != cuts {
-            // Kept, it would be taken for a file of the one that took its place.
+            // Do not cache the handle: it would be mistaken for the file of the replacing segment.
             return Ok(Rc::new(file));
         }
         Ok(self.files.put(key, file))
     }
 
-    /// The index file of a segment that exists, made if it is missing.
+    /// Opens the index file of an existing segment, creating it if it is missing.
     pub(crate) async fn make_index(
         &self,
         log: &Log,

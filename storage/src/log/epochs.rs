@@ -1,6 +1,6 @@
-//! Which leader wrote from which offset on (KIP-101).
+//! The leader epoch cache: the start offset of each leader epoch (KIP-101).
 
-/// Leader epochs with the offset each began at, both rising.
+/// Pairs of leader epoch and start offset, both increasing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Epochs(Vec<(i32, i64)>);
 
@@ -13,16 +13,16 @@ impl Epochs {
         &self.0
     }
 
-    /// Whether epochs and offsets rise and stay within the log (R9).
+    /// Whether epochs and offsets are increasing and within the log (R9).
     pub(crate) fn fits(&self, log_end: i64) -> bool {
         self.0.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1)
             && self.0.iter().all(|&(epoch, start)| epoch >= 0 && (0..=log_end).contains(&start))
     }
 
-    /// Notes that `epoch` wrote at `offset` of a log that ended at `end`.
+    /// Records that `epoch` wrote a batch at `offset` to a log that ended at `end`.
     ///
-    /// A log that was led here in a newer epoch may get records of older ones when others lead: an
-    /// epoch that wrote nothing must not claim them.
+    /// A replica that was leader in a newer epoch without writing may later replicate records of
+    /// older epochs. The empty epoch is removed so that it does not claim them.
     pub(crate) fn wrote(&mut self, epoch: i32, offset: i64, end: i64) {
         while self.0.last().is_some_and(|&(last, start)| last > epoch && start >= end) {
             self.0.pop();
@@ -30,11 +30,11 @@ impl Epochs {
         self.note(epoch, offset);
     }
 
-    /// Notes that `epoch` began at `offset`. Returns whether that was news.
+    /// Records that `epoch` starts at `offset`. Returns whether the cache changed.
     pub(crate) fn note(&mut self, epoch: i32, offset: i64) -> bool {
         match self.0.last_mut() {
             Some(last) if last.0 >= epoch => false,
-            // An epoch that began here and wrote nothing leaves no trace.
+            // Replace the previous epoch if it wrote nothing.
             Some(last) if last.1 == offset => {
                 *last = (epoch, offset);
                 true
@@ -47,13 +47,13 @@ impl Epochs {
         }
     }
 
-    /// The newest epoch that wrote or began.
+    /// The latest epoch in the cache.
     pub(crate) fn latest(&self) -> Option<i32> {
         self.0.last().map(|it| it.0)
     }
 
-    /// The largest epoch not above `epoch`, and the offset where it ended: Kafka's
-    /// OffsetForLeaderEpoch. `None` if nothing is known of it.
+    /// The largest epoch at or below `epoch` and its end offset, as for Kafka's
+    /// OffsetForLeaderEpoch. `None` if `epoch` is above all known epochs.
     pub(crate) fn end_of(&self, epoch: i32, log_end: i64) -> Option<(i32, i64)> {
         let latest = self.latest()?;
         if epoch == latest {
@@ -65,17 +65,18 @@ impl Epochs {
         Some((floor, end))
     }
 
-    /// The newest epoch that wrote below `log_end`: the last record's.
+    /// The epoch of the last record below `log_end`.
     pub(crate) fn last_written(&self, log_end: i64) -> Option<i32> {
         self.0.iter().rev().find(|it| it.1 < log_end).map(|it| it.0)
     }
 
-    /// Forgets what began at `end` or later.
+    /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate(&mut self, end: i64) {
         self.0.retain(|it| it.1 < end);
     }
 
-    /// Forgets what ended before `start`; the epoch that wrote at `start` now begins there.
+    /// Removes the epochs that end at or before `start`, and moves the start of the first remaining
+    /// one up to `start`.
     pub(crate) fn trim(&mut self, start: i64) {
         let above = self.0.partition_point(|&(_, it)| it <= start);
         if above > 1 {

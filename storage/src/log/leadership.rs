@@ -1,4 +1,4 @@
-//! Who led when, and what is settled between replicas.
+//! A log's leader epochs and high watermark.
 
 use protocol::epoch::LeaderEpoch;
 use protocol::offset::Offset;
@@ -9,7 +9,7 @@ use crate::log::{Log, offset};
 use crate::store::Ticket;
 
 impl Log {
-    /// The newest leader epoch it knows of.
+    /// The latest leader epoch recorded in this log, if any.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         LeaderEpoch::new(self.0.state.borrow().epoch)
     }
@@ -20,33 +20,34 @@ impl Log {
         LeaderEpoch::new(state.epochs.last_written(state.end)?)
     }
 
-    /// Where the high watermark stood when it was last noted and written down: it may have been
-    /// higher, never lower.
+    /// The last recorded high watermark. After a restart it may lag behind the true value, but
+    /// never exceeds it.
     pub fn high_watermark(&self) -> Offset {
         offset(self.0.state.borrow().high_watermark)
     }
 
-    /// Notes the high watermark of a log that is one of several replicas; call it before anything
-    /// else happens to such a log. What lies above may be cut off again: neither compaction nor
-    /// retention touches it. Checkpoints record it.
+    /// Records the high watermark of a replicated log. Call it before any other operation on such a
+    /// log. Records above it may still be truncated, so compaction and retention leave them alone.
+    /// It is persisted in checkpoints.
     pub fn note_high_watermark(&self, to: Offset) {
         let mut state = self.0.state.borrow_mut();
         state.high_watermark = state.high_watermark.max(to.get()).min(state.end);
         self.0.committed.set(Some(state.high_watermark));
     }
 
-    /// The largest epoch not above `epoch` that wrote here, and the offset where it ended
-    /// (OffsetForLeaderEpoch, KIP-101). `None`: nothing is known of it.
+    /// The log's largest epoch at or below `epoch`, and its end offset (OffsetForLeaderEpoch,
+    /// KIP-101). `None` if `epoch` is above all known epochs.
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.0.state.borrow();
         let (floor, end) = state.epochs.end_of(epoch.get(), state.end)?;
         Some((LeaderEpoch::new(floor)?, offset(end)))
     }
 
-    /// Starts a leader epoch at the log's end (KIP-101); nothing happens if it is not newer.
+    /// Starts a leader epoch at the log end offset (KIP-101). Does nothing unless `epoch` is newer
+    /// than the current one.
     ///
     /// # Errors
-    /// The directory is fenced.
+    /// Fails if the store is fenced or the log was deleted.
     pub fn start_epoch(&self, epoch: LeaderEpoch) -> Result<Ticket, StoreError> {
         let store = self.store()?;
         let start = {
@@ -63,29 +64,31 @@ impl Log {
         Ok(store.say(self, &entry))
     }
 
-    /// Compares the log's newest epoch with the newest the cluster knows of. A log that is ahead
-    /// comes from another cluster, or the cluster lost its metadata: it goes offline (R17). Returns
-    /// whether it may be used.
+    /// Checks that the log's epoch is not above `newest`, the cluster's latest epoch, and returns
+    /// whether the log is usable. A log that is ahead belongs to another cluster, or the cluster
+    /// lost its metadata; it is taken offline (`docs/format.md` 7, R17).
     pub fn check_epoch(&self, newest: LeaderEpoch) -> bool {
         let fits = self.0.state.borrow().epoch <= newest.get();
         if !fits {
             if let Some(store) = self.0.store.upgrade() {
                 store.hit(crate::Rule::R17);
             }
-            tracing::error!(partition = %self.0.partition, "the log's epoch is ahead: offline");
+            tracing::error!(partition = %self.0.partition, "the log's leader epoch is ahead of the cluster's; taking the log offline");
             self.set_offline();
         }
         fits
     }
 
-    /// Below it nothing is ever cut off, and every transaction has ended: compaction may have it.
+    /// The upper bound for compaction: records below it cannot be truncated, and their transactions
+    /// have ended.
     pub(crate) fn decided_offset(&self) -> i64 {
         let settled = self.settled_offset();
         let undecided = self.with_state(|state| state.transactions.first_undecided(settled));
         undecided.map_or(settled, |first| first.min(settled))
     }
 
-    /// Below it nothing is ever cut off: retention may have it.
+    /// The upper bound for retention: records below it are durable and committed, so they cannot be
+    /// truncated.
     pub(crate) fn settled_offset(&self) -> i64 {
         self.0.durable.get().min(self.0.committed.get().unwrap_or(i64::MAX))
     }

@@ -1,6 +1,6 @@
-//! What each idempotent producer appended last (KIP-98, KIP-360): duplicates are answered with the
-//! offset they got the first time, gaps and fenced epochs are refused. A producer of which nothing is
-//! known goes on with whatever number it comes with.
+//! Producer state for idempotence (KIP-98, KIP-360). A duplicate batch gets the offsets of the
+//! original; sequence gaps and fenced epochs are rejected. An unknown producer may start with any
+//! sequence number.
 
 pub(crate) mod codec;
 
@@ -13,24 +13,24 @@ use protocol::offset::Offset;
 use crate::limits::{PRODUCER_BATCHES, PRODUCERS_COPIED_BYTES};
 use crate::log::Log;
 
-/// An idempotent producer as the log remembers it.
+/// The state of an idempotent producer, as returned by DescribeProducers (KIP-664).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownProducer {
-    /// Its id.
+    /// The producer id.
     pub id: i64,
-    /// The epoch of its last batch.
+    /// The producer epoch of the last batch.
     pub epoch: i16,
     /// The sequence number of its last record, or -1.
     pub last_sequence: i32,
-    /// The largest timestamp of its last batch, or -1. Milliseconds since 1970.
+    /// The largest timestamp of the last batch, in milliseconds since the Unix epoch, or -1.
     pub last_timestamp: i64,
-    /// The epoch of the coordinator that ended its last transaction here, or -1.
+    /// The epoch of the transaction coordinator that wrote the producer's last marker, or -1.
     pub coordinator_epoch: i32,
-    /// Where its open transaction begins, or -1.
+    /// The first offset of the producer's open transaction, or -1.
     pub open_from: i64,
 }
 
-/// A batch a producer appended.
+/// Metadata of one of a producer's recent batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct ProducedBatch {
     pub(crate) first_sequence: i32,
@@ -41,19 +41,21 @@ pub(crate) struct ProducedBatch {
 }
 
 impl ProducedBatch {
-    /// Stands for a batch of which only the last sequence number is known. No other equals it.
+    /// A placeholder for a batch of which only the last sequence number is known. It never matches
+    /// as a duplicate.
     const fn unseen(last_sequence: i32) -> Self {
         Self { first_sequence: -1, last_sequence, base: -1, last: -1, timestamp: -1 }
     }
 }
 
-/// The last batches of one producer, oldest first.
+/// One producer's epoch and most recent batches, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) epoch: i16,
-    /// It was met by a batch without a sequence number: nobody knows which one comes next.
+    /// The producer is known only from a batch without a sequence number, so any next sequence is
+    /// accepted.
     pub(crate) is_on_trust: bool,
-    /// When it last appended, in milliseconds since 1970.
+    /// Time of the last append, in milliseconds since the Unix epoch.
     pub(crate) seen_ms: i64,
     batches: [ProducedBatch; PRODUCER_BATCHES],
     count: u8,
@@ -80,7 +82,7 @@ impl Producer {
     }
 }
 
-/// What a batch's producer fields say.
+/// The producer fields of a batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) id: i64,
@@ -89,19 +91,19 @@ pub(crate) struct Stamp {
     pub(crate) last_sequence: i32,
 }
 
-/// What becomes of a batch.
+/// The result of validating a batch's sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
     Append,
     Duplicate(ProducedBatch),
 }
 
-/// Why a batch is refused.
+/// Why a producer's batch is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// A newer incarnation of the producer exists.
+    /// The producer has a newer epoch.
     Fenced { current: i16 },
-    /// It does not follow the producer's last batch.
+    /// The sequence number does not follow the producer's last batch.
     OutOfOrder { expected: i32 },
 }
 
@@ -122,12 +124,12 @@ impl Producers {
         self.0.iter().map(|(id, producer)| (*id, producer))
     }
 
-    /// The newest epoch that is known of a producer.
+    /// The producer's latest epoch, if it is known.
     pub(crate) fn epoch(&self, id: i64) -> Option<i16> {
         self.0.get(&id).map(|producer| producer.epoch)
     }
 
-    /// The last offset of each producer, in order.
+    /// The last offset of each producer, sorted.
     pub(crate) fn last_offsets(&self) -> Vec<i64> {
         let mut last: Vec<i64> =
             self.0.values().filter_map(|it| it.batches().last()).map(|it| it.last).collect();
@@ -139,9 +141,9 @@ impl Producers {
         self.0.insert(id, producer);
     }
 
-    /// Decides about a batch before it is appended. Of an unknown producer it is taken whatever its
-    /// number, as Apache Kafka does: what came before it may have been deleted or forgotten, and a
-    /// producer that is refused for that never gets on.
+    /// Validates a batch's epoch and sequence before it is appended. As in Apache Kafka, an unknown
+    /// producer may use any sequence: its earlier batches may have been deleted or expired, and
+    /// rejecting it would block it permanently.
     pub(crate) fn admit(&self, stamp: &Stamp) -> Result<Admission, Refusal> {
         let Some(producer) = self.0.get(&stamp.id) else { return Ok(Admission::Append) };
         if stamp.epoch < producer.epoch {
@@ -168,7 +170,7 @@ impl Producers {
         }
     }
 
-    /// Notes an appended batch. Returns whether the producer is new here.
+    /// Records an appended batch. Returns whether the producer is new to this log.
     pub(crate) fn note(&mut self, stamp: &Stamp, batch: ProducedBatch, seen_ms: i64) -> bool {
         let mut new = false;
         let producer = self.0.entry(stamp.id).or_insert_with(|| {
@@ -183,7 +185,8 @@ impl Producers {
         new
     }
 
-    /// Notes a batch without a sequence number. Returns whether the producer is new here.
+    /// Records a batch that has no sequence number. Returns whether the producer is new to this
+    /// log.
     pub(crate) fn meet(&mut self, id: i64, epoch: i16, seen_ms: i64) -> bool {
         let Some(producer) = self.0.get_mut(&id) else {
             let met = Producer { is_on_trust: true, ..Producer::new(epoch, seen_ms) };
@@ -197,9 +200,9 @@ impl Producers {
         false
     }
 
-    /// Forgets batches at and above `end`. Of a producer none of whose batches is left, the number
-    /// its next one must have is still known: the first one forgotten had it, for a producer has no
-    /// more batches under way than are remembered, and what was under way is all that is ever cut.
+    /// Removes batches at and above `end`. If a producer loses all its batches, its next sequence
+    /// is that of the oldest removed batch. This is correct because only in-flight batches are ever
+    /// truncated, and a producer has no more of those than are kept here.
     pub(crate) fn truncate(&mut self, end: i64) {
         for producer in self.0.values_mut() {
             let left = producer.batches().iter().take_while(|it| it.base < end).count();
@@ -214,20 +217,22 @@ impl Producers {
         }
     }
 
-    /// Forgets producers not seen since `before_ms`, unless one `stays`; returns how many.
+    /// Removes producers whose last append was before `before_ms`, unless `is_retained` returns
+    /// true for them. Returns the number removed.
     pub(crate) fn expire(&mut self, before_ms: i64, stays: impl Fn(i64) -> bool) -> usize {
         let before = self.0.len();
         self.0.retain(|id, producer| producer.seen_ms >= before_ms || stays(*id));
         before - self.0.len()
     }
 
-    /// Forgets one producer.
+    /// Removes one producer.
     pub(crate) fn forget(&mut self, id: i64) {
         self.0.remove(&id);
     }
 
-    /// What a copy that begins at `start` will not learn from its batches: producers that wrote below,
-    /// with no more than that. Of more than fit into `bytes_max` those that were seen last.
+    /// The producer state from batches below `start`, which a replica that starts there cannot
+    /// rebuild from the log. If it exceeds `bytes_max`, the most recently active producers are
+    /// kept.
     pub(crate) fn before(&self, start: i64, bytes_max: usize) -> Self {
         let mut found: Vec<(i64, Producer)> = Vec::new();
         for (id, known) in self.iter() {
@@ -250,7 +255,7 @@ impl Producers {
 }
 
 impl Log {
-    /// The idempotent producers it remembers, in the order of ids (DescribeProducers, KIP-664).
+    /// The state of all idempotent producers, ordered by id (DescribeProducers, KIP-664).
     pub fn producers(&self) -> Vec<KnownProducer> {
         self.with_state(|state| {
             let known = |(id, producer): (i64, &Producer)| {
@@ -268,14 +273,14 @@ impl Log {
         })
     }
 
-    /// Whether anything is known of a producer.
+    /// Whether the log has state for the producer.
     pub fn knows_producer(&self, id: ProducerId) -> bool {
         self.with_state(|state| state.producers.knows(id.get()))
     }
 
-    /// What a copy that begins at `start` has to be told of producers, because it does not get what they
-    /// wrote before: for its [`Log::start_copy`]. Of very many those that were heard last. Empty if there
-    /// are none.
+    /// Encodes the producer state below `start` for a replica that starts at that offset, to be
+    /// passed to [`Log::start_copy`]. Limited to 1 MiB of the most recently active producers. Empty
+    /// if there are none.
     pub fn producers_before(&self, start: Offset) -> Vec<u8> {
         self.with_state(|state| {
             codec::seal(&state.producers.before(start.get(), PRODUCERS_COPIED_BYTES))

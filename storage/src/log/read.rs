@@ -1,4 +1,5 @@
-//! Reading: whole batches, as stored, from memory without waiting or else from disk.
+//! The read path. Returns whole batches as stored, from memory if they are cached and from disk
+//! otherwise.
 
 use std::ops::Range;
 
@@ -16,45 +17,46 @@ use crate::log::{Log, offset};
 use crate::segment::index::IndexEntry;
 use crate::segment::walk::{Walk, header_at, next_offset};
 
-/// How much to read.
+/// Limits for a read.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadLimit {
-    /// Bytes, at most, of whole batches.
+    /// Maximum bytes to return. Only whole batches are returned.
     pub max_bytes: usize,
-    /// Read below this offset only: the high watermark, or the log end for replicas.
+    /// Exclusive upper offset: the high watermark for consumers, or the log end offset for
+    /// followers.
     pub end: Offset,
-    /// Hand out the first batch even if it alone is larger (KIP-74).
+    /// Return the first batch even if it exceeds `max_bytes` (KIP-74).
     pub at_least_one: bool,
 }
 
-/// Batches, as they lie in the log.
+/// The batches returned by a read, as they are stored in the log.
 #[derive(Debug, Default)]
 pub struct ReadOutcome {
-    /// Wire bytes, to be sent one after the other.
+    /// The batches in wire format, as consecutive slices.
     pub slices: Vec<ReadBlock>,
-    /// Bytes in all slices.
+    /// Total size of `slices`.
     pub bytes: usize,
-    /// Where reading goes on; what was asked for if nothing was read.
+    /// The offset at which to continue reading. Equals the requested offset if nothing was read.
     pub next: Offset,
 }
 
-/// A record's place in time.
+/// A record's timestamp and offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampedOffset {
-    /// Milliseconds since 1970.
+    /// The timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// The record's.
+    /// The record's offset.
     pub offset: Offset,
 }
 
-/// Which bytes of a segment answer a read.
+/// The byte ranges of a segment that satisfy a read.
 pub(crate) struct Selection {
     pub(crate) ranges: Vec<Range<u32>>,
     pub(crate) bytes: usize,
     pub(crate) next: i64,
 }
 
-/// What is being looked for, clipped to what there is.
+/// A read request, clipped to the offsets that are available.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wanted {
     pub(crate) from: i64,
@@ -63,7 +65,7 @@ pub(crate) struct Wanted {
     pub(crate) at_least_one: bool,
 }
 
-/// Where batches may be looked for: index entries and headers.
+/// Access to a segment's index entries and batch headers, in memory or read from disk.
 pub(crate) trait Source {
     fn entries(&self) -> usize;
     fn entry(&self, at: usize) -> IndexEntry;
@@ -71,8 +73,8 @@ pub(crate) trait Source {
     fn header(&self, position: u32) -> Option<[u8; HEADER_BYTES]>;
 }
 
-/// Finds the batches that answer a read between two positions. `None`: the first of them does not
-/// lie below `until`.
+/// Selects the batches for a read from the bytes below position `until`. Returns `None` if the
+/// first batch does not end by `until`.
 #[inline]
 pub(crate) fn select(
     source: &impl Source,
@@ -84,14 +86,14 @@ pub(crate) fn select(
     if source.entries() == 0 {
         return None;
     }
-    // Compaction may have removed what lay before the first entry.
+    // Compaction may have removed the offsets before the first entry.
     let first = last_before(source.entries(), |at| offset_of(at) <= wanted.from).unwrap_or(0);
     let header = |position| {
         let bytes = source.header(position)?;
         let (header, size) = header_at(&bytes, position, 0)?;
         Some((next_offset(header), size as u32))
     };
-    // The batch that holds the offset, or the first one after it.
+    // Find the batch that contains the offset, or the first one after it.
     let mut at = first;
     let mut position = source.entry(first).position;
     let (mut next, mut size) = header(position)?;
@@ -160,7 +162,7 @@ pub(crate) fn select(
     Some(found)
 }
 
-/// The last index for which `before` holds, if it holds for the first.
+/// Binary search for the last index at which `before` is true. `None` if there is none.
 #[inline]
 fn last_before(count: usize, before: impl Fn(usize) -> bool) -> Option<usize> {
     let (mut low, mut high) = (0, count);
@@ -175,7 +177,7 @@ fn last_before(count: usize, before: impl Fn(usize) -> bool) -> Option<usize> {
     low.checked_sub(1)
 }
 
-/// A segment's part in memory.
+/// The in-memory tail of a segment, as a source of batches.
 struct InMemory<'a> {
     part: &'a Part,
     segment: &'a SegmentState,
@@ -200,13 +202,14 @@ impl Source for InMemory<'_> {
 }
 
 impl Log {
-    /// Reads whole batches from `from` on, from one segment: from memory without waiting if they
-    /// are there, else from disk, where every region's checksum is verified first.
+    /// Reads whole batches from one segment, starting at `from`. Cached data is returned without
+    /// waiting; data from disk is first verified against its region checksums.
     ///
-    /// The first batch may begin below `from`: consumers skip those records.
+    /// The first batch may start below `from`; consumers skip those records.
     ///
     /// # Errors
-    /// See [`ReadError`]. Damaged bytes are never handed out.
+    /// Fails if `from` is out of range or lost, the log was deleted, or the disk read fails; see
+    /// [`ReadError`]. Corrupt data is never returned.
     pub async fn read(&self, from: Offset, limit: ReadLimit) -> Result<ReadOutcome, ReadError> {
         if let Some(outcome) = self.try_read(from, limit)? {
             return Ok(outcome);
@@ -214,10 +217,10 @@ impl Log {
         self.read_disk(from, limit).await
     }
 
-    /// Reads from memory; `None` if that takes the disk.
+    /// Like [`Log::read`], but only from memory. Returns `None` if the read needs the disk.
     ///
     /// # Errors
-    /// See [`ReadError`].
+    /// Fails if `from` is out of range or lost, or the log was deleted.
     pub fn try_read(
         &self,
         from: Offset,
@@ -245,7 +248,8 @@ impl Log {
         Ok(Some(ReadOutcome { slices, bytes: found.bytes, next: offset(found.next) }))
     }
 
-    /// Clips a read to what there is and finds its segment; `None` if there is nothing to read.
+    /// Clips a read to the available offsets and finds the index of its segment. `None` if there is
+    /// nothing to read.
     pub(crate) fn clip(
         &self,
         from: Offset,
@@ -271,7 +275,7 @@ impl Log {
         if from >= end {
             return Ok(None);
         }
-        // What lies before the first segment was removed.
+        // Offsets before the first segment were removed, so start at that segment.
         let mut at = state.segment_of(from).unwrap_or(0);
         if state.segments[at].end <= from {
             at += 1;
@@ -279,18 +283,18 @@ impl Log {
         let Some(segment) = state.segments.get(at) else { return Ok(None) };
         let from = from.max(segment.base);
         if from >= end {
-            // The offsets in between were left out, and nothing has come behind them yet.
+            // The offsets up to this segment were skipped, and it has no readable records yet.
             return Ok(None);
         }
         let (max_bytes, at_least_one) = (limit.max_bytes, limit.at_least_one);
         Ok(Some((Wanted { from, end, max_bytes, at_least_one }, at)))
     }
 
-    /// The first record at or after the log start whose timestamp is at least `timestamp`
+    /// Finds the first record at or after the log start whose timestamp is at least `timestamp`
     /// (ListOffsets by time).
     ///
     /// # Errors
-    /// See [`ReadError`].
+    /// Fails if the data to search is lost, the log was deleted, or the disk read fails.
     pub async fn offset_for_time(
         &self,
         timestamp: i64,
@@ -316,7 +320,7 @@ impl Log {
 }
 
 impl Regions {
-    /// The first record in time among those at or above `from`.
+    /// The first record at or above offset `from` whose timestamp is at least `timestamp`.
     fn find_time(&self, timestamp: i64, from: i64) -> Option<TimestampedOffset> {
         let mut next = 0;
         for entry in &self.entries {
@@ -339,10 +343,11 @@ impl Regions {
     }
 }
 
-/// Bytes that a batch may unpack to when a look-up by time must see its records.
+/// Maximum decompressed size of a batch in a timestamp lookup.
 const UNPACKED_MAX: usize = 64 << 20;
 
-/// The first record of a batch at or after a time and offset.
+/// The first record of a batch whose timestamp is at least `timestamp` and whose offset is at least
+/// `from`.
 fn first_in_time(batch: &CheckedBatch<'_>, timestamp: i64, from: i64) -> Option<TimestampedOffset> {
     let whole = |timestamp| {
         let offset = offset(batch.base_offset().get().max(from));

@@ -1,5 +1,5 @@
-//! What files and journal do not agree on: a segment's index made anew from its batches, and files
-//! that are missing or short.
+//! Repairs mismatches between segment files and the log state: rebuilds an index from its batches,
+//! and detects missing or short files.
 
 use std::io;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::segment::index::{Identity, IndexEntry, IndexPage};
 use crate::segment::walk::{batch_bytes, header_at, next_offset};
 use crate::store::{Inner, Rule};
 
-/// After so long it is worth looking whether the flusher has let go of a log.
+/// How long to wait for the flusher to release a log before the caller retries.
 const FLUSHER_TAKES: Duration = Duration::from_millis(20);
 
 struct Scanned {
@@ -27,14 +27,14 @@ struct Scanned {
 }
 
 impl Log {
-    /// Makes a segment's index anew from its batches, as far as its pages should reach.
+    /// Rebuilds a segment's index pages from its batches, up to the first pending index entry.
     pub(crate) async fn rebuild_index(
         &self,
         store: &Rc<Inner>,
         base: i64,
     ) -> Result<(), ReadError> {
         let Some(_busy) = self.begin_flush() else {
-            // The flusher adds pages just now, and may take its time.
+            // The flusher is working on this log. Wait briefly and let the caller retry.
             let landed = store.memory.landed.notified();
             let _either = store.world.timeout(FLUSHER_TAKES, landed).await;
             return Ok(());
@@ -88,7 +88,8 @@ impl Log {
         Ok(())
     }
 
-    /// Walks a segment's batches from its start; what does not hold is lost.
+    /// Scans a segment's batches up to position `until`, and quarantines the offsets of invalid
+    /// ones.
     async fn scan_segment(
         &self,
         store: &Rc<Inner>,
@@ -118,7 +119,7 @@ impl Log {
             let placed = header_at(&bytes, position, next).and_then(|(_, size)| bytes.get(..size));
             let valid = placed.filter(|bytes| RawBatch(bytes).check().is_ok());
             let Some(batch) = valid else {
-                // Padding, or damage: on to the next block.
+                // Padding or corruption: skip to the next block.
                 let block_end = round_up(position + 1).min(until);
                 let rest = bytes.get(..(block_end - position) as usize).unwrap_or(&bytes);
                 let is_padding =
@@ -131,7 +132,8 @@ impl Log {
                 protocol::batch::BatchHeader::peek(batch).expect("a checked batch has one");
             let base_offset = header.base_offset();
             if base_offset > next {
-                // A log that was compacted, or is a copy of one, leaves offsets out.
+                // A compacted log, or a replica of one, has offset gaps. They are a loss only after
+                // corrupt bytes.
                 if missing {
                     self.lose(store, next..base_offset, Rule::R4);
                 }
@@ -163,7 +165,7 @@ impl Log {
         Ok(Scanned { entries, end: scanned.map_or(0, |it| it.length), end_offset })
     }
 
-    /// Compares the files with what the journal says of them, once (R13, R14).
+    /// Checks the segment files against the log state, once per log (R13, R14).
     pub(crate) async fn check_files(&self) -> Result<(), ReadError> {
         if self.0.checked.replace(true) {
             return Ok(());
@@ -189,7 +191,7 @@ impl Log {
         store.sweep_partition(self).await.map_err(io_error)
     }
 
-    /// Which offsets of a segment lie beyond its file's end.
+    /// The offsets of a segment that lie beyond a file length of `length`.
     async fn offsets_beyond(
         &self,
         store: &Rc<Inner>,

@@ -1,5 +1,5 @@
-//! What retention lets go of: by time, by size, by log start. Whole segments only, the active one
-//! never by size.
+//! Retention by time, size and log start offset. Only whole segments are deleted, and the active
+//! segment is never deleted by size.
 
 use crate::journal::entry::Entry;
 use crate::log::Log;
@@ -7,18 +7,18 @@ use crate::log::state::SegmentState;
 use crate::segment::SegmentName;
 use crate::store::Inner;
 
-/// What a log is held against.
+/// Which retention rules to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// Its start alone: whatever lies below it takes up room for nothing.
+    /// Delete only segments below the log start offset.
     LogStart,
-    /// `retention.ms` and `retention.bytes`, too.
+    /// Also apply `retention.ms` and `retention.bytes`.
     Limits,
 }
 
 impl Log {
-    /// Closes the active segment if it is old, raises the log start as retention says, and returns
-    /// the segments that are now below it.
+    /// Rolls the active segment if it is too old, advances the log start offset according to
+    /// retention, and returns the segments that are now below it.
     pub(crate) fn retain(&self, store: &Inner, now_ms: i64, reach: Reach) -> Vec<SegmentName> {
         let limited = reach == Reach::Limits;
         let config = self.0.config.borrow().clone();
@@ -44,7 +44,7 @@ impl Log {
             let sealed = state.segments.len().saturating_sub(1);
             for segment in state.segments.iter().take(sealed) {
                 let settled = segment.end <= self.settled_offset();
-                // Without timestamps the segment's own age counts.
+                // Without record timestamps, use the segment's creation time.
                 let newest = if segment.max_timestamp >= 0 {
                     segment.max_timestamp
                 } else {
@@ -73,13 +73,13 @@ impl Log {
         below.map(SegmentState::name).collect()
     }
 
-    /// Forgets a segment whose file goes away.
+    /// Removes a segment that is being deleted from the log state and from memory.
     pub(crate) fn drop_segment(&self, store: &Inner, base: i64) {
         self.0.state.borrow_mut().segments.retain(|it| it.base != base);
         self.forget_segment(store, base);
     }
 
-    /// Forgets what is in memory of a segment, and its open files.
+    /// Drops a segment's in-memory tail and its cached file handles.
     pub(crate) fn forget_segment(&self, store: &Inner, base: i64) {
         let mut freed = 0;
         let mut held = 0;

@@ -1,6 +1,5 @@
-//! Everything a log is, apart from the bytes in memory: what a checkpoint records, what replay
-//! rebuilds, what an append changes. The same functions run when a batch is appended and when it
-//! is replayed, so that both come to the same state.
+//! A log's metadata: everything that a checkpoint records and replay rebuilds. Append and replay
+//! use the same functions, so that both produce the same state.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,13 +16,13 @@ use crate::segment::SegmentName;
 use crate::segment::index::IndexEntry;
 use crate::segment::walk::next_offset;
 
-/// What becomes of a log.
+/// Whether a log is live or being removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifecycle {
     Live,
-    /// Its files are being removed.
+    /// The log's files are being removed.
     Deleting,
-    /// Its directory is being moved to `.stray`.
+    /// The log's directory is being moved to `.stray`.
     Straying,
 }
 
@@ -38,12 +37,12 @@ pub(crate) struct LogState {
     pub(crate) log_start: i64,
     pub(crate) end: i64,
     pub(crate) high_watermark: i64,
-    /// The newest leader epoch it knows of, -1 if none.
+    /// The latest leader epoch, or -1 if there is none.
     pub(crate) epoch: i32,
     pub(crate) epochs: Epochs,
-    /// Below it each key stood at most once when compaction last came by.
+    /// The offset below which the log has been compacted.
     pub(crate) cleaned: i64,
-    /// Offsets that are lost or unreadable here, in order.
+    /// Sorted offset ranges that are lost or unreadable on this replica.
     pub(crate) quarantined: Vec<Range<i64>>,
     pub(crate) segments: VecDeque<SegmentState>,
     pub(crate) producers: Producers,
@@ -54,25 +53,26 @@ pub(crate) struct LogState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentState {
     pub(crate) base: i64,
-    /// How often compaction wrote it anew; with the base it names the file. Above 0 all of it is in
-    /// its files, synced, and offsets may be missing.
+    /// How often compaction rewrote the segment; part of its file name. If above 0, the segment is
+    /// fully flushed and may have offset gaps.
     pub(crate) generation: u32,
-    /// The offset after its last batch.
+    /// The offset after the segment's last batch.
     pub(crate) end: i64,
-    /// Where its last batch ends.
+    /// The position where the last batch ends.
     pub(crate) length: u32,
-    /// Everything below is in the file, synced. A multiple of the block.
+    /// All bytes below this position are in the file and synced. Block-aligned.
     pub(crate) flushed: u32,
-    /// -1: none.
+    /// The largest timestamp, or -1 if there is none.
     pub(crate) max_timestamp: i64,
-    /// Base offset of the batch that has it.
+    /// Base offset of the batch with the largest timestamp.
     pub(crate) max_timestamp_offset: i64,
     pub(crate) created_ms: i64,
-    /// Pages in its index file.
+    /// Number of pages in the index file.
     pub(crate) pages: u32,
-    /// The largest timestamp in regions that those pages cover.
+    /// The largest timestamp in the regions that the index file covers.
     pub(crate) paged_timestamp: i64,
-    /// The regions not yet in the index file. The last one of the active segment is open.
+    /// Index entries that are not yet in the index file. The active segment's last entry is open
+    /// and can still grow.
     pub(crate) pending: Vec<IndexEntry>,
 }
 
@@ -93,13 +93,13 @@ impl SegmentState {
         }
     }
 
-    /// Which files are its.
+    /// The name of the segment's files.
     pub(crate) fn name(&self) -> SegmentName {
         SegmentName { base: self.base, generation: self.generation }
     }
 
-    /// Where the next batch goes, unless padding was decided meanwhile: right behind the last one,
-    /// or on the next block if the last block is already written.
+    /// The position of the next batch, unless padding is added first: after the last batch, or at
+    /// the next block if the last block was already flushed.
     pub(crate) fn append_position(&self) -> u32 {
         self.length.max(self.flushed)
     }
@@ -110,23 +110,23 @@ impl SegmentState {
     }
 }
 
-/// A batch that goes, or went, to its place.
+/// A batch and its position in the active segment, during an append or replay.
 pub(crate) struct Placement<'a> {
-    /// As stored: base offset and epoch are stamped.
+    /// The stored header, with base offset and leader epoch stamped.
     pub(crate) header: &'a BatchHeader,
     pub(crate) position: u32,
     pub(crate) bytes: u32,
-    /// When it was appended, in milliseconds since 1970.
+    /// The append time, in milliseconds since the Unix epoch.
     pub(crate) now_ms: i64,
     /// Log bytes between index entries.
     pub(crate) index_interval: u32,
-    /// What it says if it ends a transaction.
+    /// The transaction marker, if this is a control batch that ends a transaction.
     pub(crate) marker: Option<Marker>,
-    /// Below this offset nothing is ever cut off.
+    /// Records below this offset can no longer be truncated.
     pub(crate) settled: i64,
 }
 
-/// Continues a region's checksum over a batch, given the checksum so far.
+/// Extends a region's checksum `crc` over a batch.
 pub(crate) fn crc_over_pieces(
     crc: u32,
     header: &[u8; HEADER_BYTES],
@@ -139,7 +139,8 @@ pub(crate) fn crc_over_pieces(
     crc_from_header(crc, header, (HEADER_BYTES + records.len()) as u32, batch_crc)
 }
 
-/// The same without the records: the batch's own checksum covers all but its first 21 bytes.
+/// Like `crc_over_pieces`, without reading the records. The batch's own CRC covers all but its
+/// first 21 bytes.
 pub(crate) fn crc_from_header(crc: u32, header: &[u8], batch_bytes: u32, batch_crc: u32) -> u32 {
     let front = protocol::batch::CRC_COVERS_FROM;
     join(crc32c_append(crc, &header[..front]), batch_crc, batch_bytes - front as u32)
@@ -169,7 +170,7 @@ impl LogState {
         self.segments.back()
     }
 
-    /// The segment with that base offset; usually the last.
+    /// The segment with base offset `base`. Searches from the end, since it is usually the last.
     pub(crate) fn segment_mut(&mut self, base: i64) -> Option<&mut SegmentState> {
         self.segments.iter_mut().rev().find(|it| it.base == base)
     }
@@ -178,7 +179,7 @@ impl LogState {
         self.segments.iter().rev().find(|it| it.base == base)
     }
 
-    /// Which segment holds `offset`.
+    /// The index of the segment that contains `offset`.
     pub(crate) fn segment_of(&self, offset: i64) -> Option<usize> {
         self.segments.partition_point(|it| it.base <= offset).checked_sub(1)
     }
@@ -188,13 +189,13 @@ impl LogState {
         self.segments.iter().map(|it| u64::from(it.length)).sum()
     }
 
-    /// Starts a new segment at the log's end; the one before is sealed.
+    /// Starts a new active segment at `base`, which seals the previous one.
     pub(crate) fn roll(&mut self, base: i64, created_ms: i64) {
         self.segments.push_back(SegmentState::new(base, created_ms));
     }
 
-    /// Puts `segment` in the place of the segments that start in `bases`; returns what
-    /// those were.
+    /// Replaces the segments whose base offset is in `bases` with `segment`, and returns the old
+    /// ones.
     pub(crate) fn swap(&mut self, bases: Range<i64>, segment: SegmentState) -> Vec<SegmentState> {
         let first = self.segments.partition_point(|it| it.base < bases.start);
         let next = self.segments.partition_point(|it| it.base < bases.end).max(first);
@@ -203,8 +204,8 @@ impl LogState {
         gone
     }
 
-    /// Takes note of a batch at its place in the active segment. `crc` continues a region's
-    /// checksum over the batch. Returns whether its producer is new here.
+    /// Updates the state for a batch appended to the active segment. `crc` extends a region's
+    /// checksum over the batch. Returns whether the batch's producer is new to this log.
     pub(crate) fn place(&mut self, placed: &Placement<'_>, crc: impl FnOnce(u32) -> u32) -> bool {
         let header = placed.header;
         let (base, next) = (header.base_offset(), next_offset(header));
@@ -256,7 +257,7 @@ impl LogState {
             let settled = placed.settled.max(self.high_watermark);
             self.transactions.end(producer, last, marker, settled);
         } else if header.record_count() > 0 {
-            // What compaction has emptied may have lost its marker.
+            // Ignore batches that compaction emptied, because their marker may have been removed.
             self.transactions.wrote(producer, header.producer_epoch(), base);
         }
     }
@@ -284,7 +285,7 @@ impl LogState {
         self.producers.note(&stamp, batch, now_ms)
     }
 
-    /// Marks offsets as lost; they are never given out again.
+    /// Marks offsets as lost. They are never reassigned.
     pub(crate) fn quarantine(&mut self, lost: Range<i64>) {
         if lost.start >= lost.end {
             return;
@@ -297,20 +298,20 @@ impl LogState {
         self.quarantined.splice(at..at + overlapping, [merged]);
     }
 
-    /// Where the last lost range ends that lies below an offset.
+    /// The end of the last quarantined range that ends at or below `offset`.
     pub(crate) fn lost_before(&self, offset: i64) -> Option<i64> {
         let at = self.quarantined.partition_point(|it| it.end <= offset);
         Some(self.quarantined.get(at.checked_sub(1)?)?.end)
     }
 
-    /// The lost range that holds `offset`.
+    /// The quarantined range that contains `offset`.
     pub(crate) fn quarantined_at(&self, offset: i64) -> Option<Range<i64>> {
         let at = self.quarantined.partition_point(|it| it.end <= offset);
         self.quarantined.get(at).filter(|it| it.start <= offset).cloned()
     }
 
-    /// Ends the log at `end`: everything from there on is void. `kept` is what stays of the segment
-    /// that ends inside; the next batch starts a segment of its own. Returns the segments that go.
+    /// Truncates the log to `end` and starts a new segment there. `kept` is the shortened state of
+    /// the segment that contains `end`. Returns the removed segments.
     pub(crate) fn truncate(
         &mut self,
         end: i64,
@@ -324,7 +325,7 @@ impl LogState {
         {
             *last = kept;
         }
-        // Nothing of it was below the end.
+        // Also remove the last segment if it has no data below `end`.
         gone.extend(self.segments.pop_back_if(|last| last.length == 0));
         self.end = end;
         self.high_watermark = self.high_watermark.min(end);
@@ -340,7 +341,7 @@ impl LogState {
         gone
     }
 
-    /// Empties the log: it goes on at `start`. Returns the segments that go.
+    /// Empties the log and restarts it at `start`. Returns the removed segments.
     pub(crate) fn start_at(&mut self, start: i64, now_ms: i64) -> Vec<SegmentState> {
         let gone = std::mem::take(&mut self.segments).into();
         let fresh = Self::new(self.id, self.partition, self.epoch, start);
@@ -349,13 +350,14 @@ impl LogState {
         gone
     }
 
-    /// Everything below `to` was compacted: no record of an aborted transaction is left there.
+    /// Records that the log is compacted below `to`, so no records of aborted transactions remain
+    /// there.
     pub(crate) fn was_cleaned(&mut self, to: i64) {
         self.cleaned = self.cleaned.max(to);
         self.transactions.forget_aborted(to);
     }
 
-    /// Raises the log start; returns whether it rose.
+    /// Advances the log start offset. Returns whether it changed.
     pub(crate) fn trim(&mut self, to: i64) -> bool {
         if to <= self.log_start {
             return false;

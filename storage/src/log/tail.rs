@@ -1,5 +1,5 @@
-//! The newest bytes of a log, in the chunks the appender fills: what the journal still owes to the
-//! segments, and what readers of the tail get without a copy.
+//! The in-memory tail of a segment. It holds the data that is not yet flushed to the segment file,
+//! and serves recent reads without copying.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,42 +11,46 @@ use runtime::{BLOCK_BYTES, Chunk, ChunkSlice, World};
 use crate::limits::{round_down, round_up};
 use crate::segment::index::IndexEntry;
 
-/// A segment's part in memory. All positions are bytes from the start of the segment.
+/// The most recent bytes of a segment, in memory, and their flush state. Positions are byte offsets
+/// in the segment.
 ///
-/// `flushed <= submitted <= append_at`; the first two are whole blocks.
+/// Invariant: `flushed <= submitted <= append_at`. The first two are block-aligned.
 pub(crate) struct Part {
     pub(crate) base: i64,
-    /// Where the next batch goes.
+    /// Position of the next batch.
     pub(crate) append_at: u32,
-    /// Nothing more is appended.
+    /// The segment is sealed and accepts no more appends.
     pub(crate) sealed: bool,
-    /// Writes to the segment were started for everything below.
+    /// Segment writes were submitted for all bytes below this.
     pub(crate) submitted: u32,
-    /// Those of them that are not synced yet.
+    /// The submitted ranges that are not synced yet.
     pub(crate) outstanding: Vec<Range<u32>>,
-    /// Everything below is in the segment, synced.
+    /// All bytes below this are in the segment file and synced.
     pub(crate) flushed: u32,
-    /// Everything below is durable in the journal or the segment.
+    /// All bytes below this are durable, in the journal or in the segment.
     pub(crate) durable: u32,
-    /// Everything below was given to a group.
+    /// All bytes below this were assigned to a journal group.
     pub(crate) placed: u32,
-    /// Where the newest batch ends; padding may follow.
+    /// End of the last batch. Padding may follow.
     data_end: u32,
-    /// Which ring generation carries the bytes from a position on.
+    /// (ring generation, position) pairs: which generation holds the bytes from that position on.
     marks: VecDeque<(u64, u32)>,
-    /// Memory, in order of position; each starts on a block. Holes lie in the segment or nowhere.
+    /// Chunks in position order, each starting on a block boundary. Gaps between them are in the
+    /// segment file or are lost.
     held: VecDeque<Held>,
-    /// Entries that left the pending list but whose bytes are still held.
+    /// Index entries that were already written to the index file but whose bytes are still in
+    /// memory.
     pub(crate) index: VecDeque<IndexEntry>,
-    /// Bytes reserved in the file; 0: not opened for writing yet.
+    /// Bytes preallocated in the file, or 0 if it has not been opened for writing.
     pub(crate) allocated: u64,
-    /// The file is being made or grown.
+    /// The file is being created or extended.
     pub(crate) preparing: bool,
-    /// The file's name is durable.
+    /// The file's directory entry is durable.
     pub(crate) named: bool,
-    /// Chunks that start below take no bytes from here on.
+    /// Chunks that start below this position accept no bytes beyond it.
     closed_at: u32,
-    /// Where the bytes ended that were repeated in the journal last; 0: none were.
+    /// End of the bytes that were last journaled again (`docs/format.md` 3.6), or 0 if there are
+    /// none.
     repeated: u32,
 }
 
@@ -55,18 +59,18 @@ struct Held {
     chunk: Chunk,
 }
 
-/// For those who debug: the places, not the bytes.
+/// Prints the positions but not the data.
 impl fmt::Debug for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Part")
+        f.debug_struct("SegmentTail")
             .field("base", &self.base)
             .field("flushed", &self.flushed)
             .field("submitted", &self.submitted)
             .field("outstanding", &self.outstanding)
-            .field("placed", &self.placed)
+            .field("journaled", &self.placed)
             .field("data_end", &self.data_end)
             .field("append_at", &self.append_at)
-            .field("held_until", &self.held.back().map(Held::end))
+            .field("cached_until", &self.held.back().map(Held::end))
             .finish_non_exhaustive()
     }
 }
@@ -77,7 +81,7 @@ impl Held {
     }
 }
 
-/// Bytes to write to a segment: a chunk, which part of it, and where to.
+/// One part of a segment write: a byte range of a chunk and its position in the segment.
 pub(crate) struct Piece {
     pub(crate) chunk: Chunk,
     pub(crate) range: Range<usize>,
@@ -85,8 +89,8 @@ pub(crate) struct Piece {
 }
 
 impl Part {
-    /// A part for a segment whose bytes below `flushed` are in its file and whose next byte goes to
-    /// `append_at`, a block boundary if nothing is in memory.
+    /// Creates an empty tail for a segment whose bytes below `flushed` are in its file. Appends
+    /// continue at `flushed`, which must be block-aligned.
     pub(crate) fn new(base: i64, flushed: u32) -> Self {
         Self {
             base,
@@ -109,23 +113,24 @@ impl Part {
         }
     }
 
-    /// What must hold after every change while the log is in use. Replay may put it aside for a moment.
+    /// Asserts the position invariants in debug builds. Replay may violate them temporarily.
     fn check(&self) {
-        debug_assert!(self.flushed <= self.submitted, "flushed before it was written: {self:?}");
-        debug_assert!(self.submitted <= self.append_at, "written before it came: {self:?}");
-        debug_assert!(self.data_end <= self.append_at, "data behind the end: {self:?}");
-        debug_assert!(self.placed <= self.append_at, "a group has what never came: {self:?}");
+        debug_assert!(self.flushed <= self.submitted, "flushed is beyond submitted: {self:?}");
+        debug_assert!(self.submitted <= self.append_at, "submitted is beyond the append position: {self:?}");
+        debug_assert!(self.data_end <= self.append_at, "data ends beyond the append position: {self:?}");
+        debug_assert!(self.placed <= self.append_at, "journaled is beyond the append position: {self:?}");
         let ends_with_memory = self.held.back().is_none_or(|held| held.end() == self.append_at);
-        debug_assert!(ends_with_memory, "the newest chunk ends elsewhere: {self:?}");
+        debug_assert!(ends_with_memory, "the last chunk does not end at the append position: {self:?}");
     }
 
-    /// Bytes that are in memory and journal only.
+    /// Number of bytes that are not yet flushed to the segment file.
     pub(crate) fn unflushed(&self) -> u32 {
         self.append_at - self.flushed
     }
 
-    /// How far the segment can be written with what groups carry already: whole blocks, or `all`. What
-    /// they do not is perhaps about to be written the direct way.
+    /// The position up to which journaled bytes can be written to the segment: whole blocks, or
+    /// everything if `all` is set. Bytes that are not journaled yet are excluded, because they may
+    /// be about to be written directly.
     pub(crate) fn writable(&self, all: bool) -> u32 {
         if self.placed < self.data_end {
             round_down(self.placed)
@@ -136,13 +141,14 @@ impl Part {
         }
     }
 
-    /// What comes next goes to a chunk of its own, but for what fills the last block: a write to the
-    /// segment that starts where a chunk does needs no copy.
+    /// Makes further appends start a new chunk once the current block is full. A segment write that
+    /// starts at a chunk boundary needs no copy.
     pub(crate) fn close_chunk(&mut self) {
         self.closed_at = round_up(self.append_at);
     }
 
-    /// Appends bytes; tells `made` of every new chunk (its start and capacity).
+    /// Appends bytes, and calls `on_new_chunk` with the start and capacity of each chunk that it
+    /// allocates.
     pub(crate) fn push(
         &mut self,
         world: &World,
@@ -178,15 +184,15 @@ impl Part {
                 continue;
             }
             let (now, later) = bytes.split_at(room.min(bytes.len()));
-            let held = self.held.back().expect("a chunk with room was just found or made");
-            held.chunk.push(now).expect("only as much as there is room for");
+            let held = self.held.back().expect("a chunk with free capacity was just found or added");
+            held.chunk.push(now).expect("the length is limited to the free capacity");
             self.append_at += now.len() as u32;
             self.data_end = self.append_at;
             bytes = later;
         }
     }
 
-    /// Appends whole blocks that need no copy, at a block boundary.
+    /// Appends a chunk of whole blocks without copying. The append position must be block-aligned.
     pub(crate) fn keep(&mut self, chunk: Chunk, made: impl FnOnce(u32, usize)) {
         debug_assert!(self.append_at.is_multiple_of(BLOCK_BYTES as u32));
         made(self.append_at, chunk.capacity());
@@ -197,7 +203,8 @@ impl Part {
         self.check();
     }
 
-    /// Fills the last block with zeros: the next batch starts on a new one. Returns how many.
+    /// Pads the last block with zeros, so that the next batch starts on a new block. Returns the
+    /// number of bytes added.
     pub(crate) fn pad(&mut self) -> u32 {
         let padding = round_up(self.append_at) - self.append_at;
         if padding > 0 {
@@ -208,8 +215,8 @@ impl Part {
         padding
     }
 
-    /// Moves the next byte to `position`, beyond the present one, during recovery: padding within
-    /// the block, a hole beyond it.
+    /// During recovery, advances the append position to `position`. Skipped bytes become padding
+    /// within the current block, and a hole beyond it.
     pub(crate) fn skip_to(
         &mut self,
         world: &World,
@@ -232,7 +239,8 @@ impl Part {
         }
     }
 
-    /// During recovery: `[from, end)`, whole blocks, is in the segment. Memory goes on at `end`.
+    /// During recovery, records that the whole blocks `[from, end)` are in the segment file.
+    /// Appends continue at `end`.
     pub(crate) fn found(
         &mut self,
         world: &World,
@@ -255,8 +263,8 @@ impl Part {
         self.data_end = end;
     }
 
-    /// Drops bytes at and after `position`; they never happened. A partly filled block is copied,
-    /// for its chunk may be in other hands.
+    /// Discards the bytes at and after `position`. The part of a chunk that remains is copied,
+    /// because readers or writes may share the chunk.
     pub(crate) fn cut(&mut self, world: &World, position: u32, mut made: impl FnMut(u32, usize)) {
         while let Some(held) = self.held.back() {
             if held.start >= position {
@@ -280,7 +288,8 @@ impl Part {
         self.placed = self.placed.min(position);
     }
 
-    /// Notes that the bytes `from..to` are in ring generation `generation`, perhaps once more.
+    /// Records that bytes `from..to` are in ring generation `generation`. This supersedes any
+    /// earlier generation.
     pub(crate) fn mark(&mut self, generation: u64, from: u32, to: u32) {
         self.placed = self.placed.max(to);
         while self.marks.back().is_some_and(|last| last.1 >= from) {
@@ -291,15 +300,15 @@ impl Part {
         }
     }
 
-    /// The ring generation that carries the byte at `position`, if the journal still has it.
+    /// The ring generation that holds the byte at `position`, if the journal still has it.
     pub(crate) fn generation_of(&self, position: u32) -> Option<u64> {
         let after = self.marks.partition_point(|&(_, from)| from <= position);
         self.marks.get(after.saturating_sub(1)).map(|mark| mark.0)
     }
 
-    /// What may be repeated in the journal instead of being written to the segment, if the ring
-    /// carries any of it below generation `cut`: less than a block, and not the same bytes twice,
-    /// for then nothing was added in a whole lap of the ring.
+    /// The range to journal again instead of flushing it, if part of it is in a generation below
+    /// `cut` (`docs/format.md` 3.6). It must be less than a block. The same bytes are not repeated
+    /// twice, since that means that the log was idle for a whole lap of the ring.
     pub(crate) fn repeat(&mut self, cut: u64) -> Option<Range<u32>> {
         let old = self.oldest_generation().is_some_and(|it| it < cut);
         let settled = self.outstanding.is_empty() && self.submitted == self.flushed;
@@ -316,8 +325,8 @@ impl Part {
         if self.flushed >= self.append_at { None } else { self.generation_of(self.flushed) }
     }
 
-    /// A write to `range` of the segment is synced: raises `flushed` as far as nothing before it
-    /// is outstanding. Returns by how much.
+    /// Records that the write of `range` is synced, and advances `flushed` up to the first
+    /// outstanding write. Returns the number of bytes advanced.
     pub(crate) fn landed(&mut self, range: &Range<u32>) -> u32 {
         if let Some(at) = self.outstanding.iter().position(|it| it == range) {
             self.outstanding.swap_remove(at);
@@ -336,12 +345,13 @@ impl Part {
         risen
     }
 
-    /// Starts the writing of whole blocks up to `end`: what is in memory from `submitted` on.
+    /// Marks the bytes from `submitted` to `end` as submitted, and returns their range and the
+    /// pieces to write.
     pub(crate) fn submit(&mut self, end: u32) -> (Range<u32>, Vec<Piece>) {
         self.submit_from(self.submitted, end)
     }
 
-    /// The same, from `start` at the latest.
+    /// Like `submit`, but starts at `start` if that is lower.
     pub(crate) fn submit_from(&mut self, start: u32, end: u32) -> (Range<u32>, Vec<Piece>) {
         let range = self.submitted.min(start)..end;
         self.submitted = self.submitted.max(end);
@@ -350,7 +360,7 @@ impl Part {
         (range.clone(), self.pieces(range))
     }
 
-    /// A write that was started failed for want of space: it is to be done again.
+    /// Undoes a submitted write that failed for lack of space, so that it is retried.
     pub(crate) fn withdraw(&mut self, range: &Range<u32>) {
         if let Some(at) = self.outstanding.iter().position(|it| it == range) {
             self.outstanding.swap_remove(at);
@@ -361,7 +371,7 @@ impl Part {
         self.check();
     }
 
-    /// What is in memory of a range.
+    /// The parts of `range` that are in memory.
     pub(crate) fn pieces(&self, range: Range<u32>) -> Vec<Piece> {
         let mut pieces = Vec::new();
         for held in self.held_from(range.start) {
@@ -395,7 +405,8 @@ impl Part {
         self.held.range(first..)
     }
 
-    /// Where memory goes on without a hole from `position`; `None` if it is not in memory.
+    /// The end of the contiguous in-memory data from `position`, or `None` if `position` is not in
+    /// memory.
     pub(crate) fn held_until(&self, position: u32) -> Option<u32> {
         let mut end = None;
         for held in self.held_from(position) {
@@ -413,7 +424,7 @@ impl Part {
         self.held_from(position).next().map(|held| held.start.max(position))
     }
 
-    /// Copies bytes that lie in memory; `None` if not all of them do.
+    /// Copies the bytes at `position` into `out`. Returns `None` unless all of them are in memory.
     pub(crate) fn copy(&self, position: u32, out: &mut [u8]) -> Option<()> {
         let end = position + out.len() as u32;
         if self.held_until(position)? < end {
@@ -427,13 +438,13 @@ impl Part {
         Some(())
     }
 
-    /// Shares of memory that make up a range.
+    /// The chunk slices that make up `range`.
     pub(crate) fn slices(&self, range: Range<u32>) -> impl Iterator<Item = ChunkSlice> {
         self.pieces(range).into_iter().map(|piece| piece.chunk.slice(piece.range))
     }
 
-    /// Lets go of the oldest chunk if it starts at `start` and its bytes are in the segment; returns
-    /// its capacity. `None`: it is still needed; `Some(0)`: it is gone already.
+    /// Evicts the oldest chunk if it starts at `start` and is flushed, and returns its capacity.
+    /// Returns `None` if it is still needed, and `Some(0)` if it was already evicted.
     pub(crate) fn evict(&mut self, start: u32) -> Option<usize> {
         let Some(first) = self.held.front().filter(|held| held.start == start) else {
             return Some(0);
@@ -446,7 +457,8 @@ impl Part {
         let capacity = first.chunk.capacity();
         self.held.pop_front();
         let from = self.held.front().map_or(u32::MAX, |held| held.start);
-        // The entry before the first held byte is still needed to find batches after it.
+        // Keep the last entry before the first cached byte; it is needed to find the batches after
+        // it.
         while self.index.len() > 1 && self.index[1].position <= from {
             self.index.pop_front();
         }
@@ -456,7 +468,7 @@ impl Part {
         Some(capacity)
     }
 
-    /// Capacity of all chunks, when the part goes as a whole.
+    /// Total capacity of all chunks.
     pub(crate) fn held_bytes(&self) -> usize {
         self.held.iter().map(|held| held.chunk.capacity()).sum()
     }

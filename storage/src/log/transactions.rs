@@ -1,12 +1,13 @@
-//! Which transactions are open in a log, and which of those that have ended were aborted (KIP-98).
+//! Tracks a log's open and aborted transactions (KIP-98).
 //!
 //! ```text
 //! offset   0   1   2   3   4   5   6   7
 //!          a   a   b   A   b   c   B   c        a, b, c: records of producers; A, B: their markers
-//!                                  ▲ c is open from 5 on: whoever reads committed records waits there
+//!                              ▲ c is open from offset 5: read_committed consumers stop there
 //! ```
-//! A transaction is open from its first batch to its marker, and counts as open until the marker can not be cut off any
-//! more. Readers are told which transactions were aborted, so that they pass over their records.
+//! A transaction is open from its first batch to its marker, and stays undecided until the marker
+//! can no longer be truncated. Consumers receive the list of aborted transactions so that they can
+//! skip those records.
 
 pub(crate) mod codec;
 
@@ -22,36 +23,37 @@ use protocol::offset::Offset;
 use crate::error::{AppendError, ReadError};
 use crate::log::{AppendContext, Appended, Log, Origin, ReadLimit, ReadOutcome, offset};
 
-/// Markers that may still be cut off: far more than can be on their way to other replicas. Only a start meets as many,
-/// and of those it reads the oldest have long been settled.
+/// Maximum number of tracked markers that may still be truncated. This is far more than can be
+/// awaiting replication. Only replay sees this many, and the oldest of those were committed long
+/// ago.
 const UNSETTLED_MAX: usize = 16 << 10;
 
-/// How a transaction ends, for its marker.
+/// The contents of a transaction marker to write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionEnd {
-    /// Whose it was.
+    /// The transaction's producer.
     pub producer: ProducerId,
-    /// The producer's epoch from here on: batches of older ones are refused.
+    /// The producer's epoch from now on. Batches with an older epoch are rejected.
     pub epoch: ProducerEpoch,
-    /// Whether its records count.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// The epoch of the coordinator that says so.
+    /// The epoch of the transaction coordinator that writes the marker.
     pub coordinator_epoch: i32,
-    /// Each transaction of this producer has an epoch of its own, and the marker has the next one (KIP-890): a marker whose
-    /// epoch is that of the open transaction is a late one of the transaction before.
+    /// Whether the producer's epoch is bumped for each transaction (KIP-890). If so, a marker with
+    /// the same epoch as the open transaction is a late marker of the previous one.
     pub raises_epoch: bool,
 }
 
-/// A transaction whose records do not count.
+/// An aborted transaction, as listed in a Fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AbortedTransaction {
-    /// Its first record's offset.
+    /// The offset of the transaction's first record.
     pub first: Offset,
-    /// Its producer's id.
+    /// The producer id.
     pub producer: i64,
 }
 
-/// What a marker says, as far as the log remembers it.
+/// The fields of a transaction marker that the log tracks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) committed: bool,
@@ -59,7 +61,7 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
-    /// Reads a batch's marker, if it has one.
+    /// Parses the marker of a control batch. `None` for other batches.
     pub(crate) fn of(header: &BatchHeader, record_bytes: &[u8]) -> Option<Self> {
         if !header.attributes().has(protocol::batch::Attributes::CONTROL) {
             return None;
@@ -76,7 +78,7 @@ pub(crate) struct Open {
     pub(crate) first: i64,
 }
 
-/// A transaction whose marker may still be cut off.
+/// A completed transaction whose marker may still be truncated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ended {
     pub(crate) producer: i64,
@@ -92,18 +94,20 @@ pub(crate) struct Aborted {
     pub(crate) first: i64,
     /// The marker's offset.
     pub(crate) marker: i64,
-    /// No transaction whose marker comes later began before this offset.
+    /// The last stable offset after this marker: no transaction with a later marker starts before
+    /// it.
     pub(crate) stable: i64,
 }
 
-/// All aborted transactions: where each begins, by producer and marker.
+/// The first offset of each aborted transaction, keyed by producer id and marker offset.
 #[derive(Debug, Default)]
 pub(crate) struct AllAborted(BTreeMap<(i64, i64), i64>);
 
 impl AllAborted {
-    /// Whether what a producer wrote in a transaction at an offset was aborted.
+    /// Whether the producer's transactional record at offset `at` belongs to an aborted
+    /// transaction.
     pub(crate) fn has(&self, producer: i64, at: i64) -> bool {
-        // No other transaction of the producer lies between its records and their marker.
+        // A producer has one transaction at a time, so its next marker is the one for this record.
         let next = self.0.range((producer, at)..).next();
         next.is_some_and(|((whose, _), first)| *whose == producer && *first <= at)
     }
@@ -112,20 +116,20 @@ impl AllAborted {
 /// The transactions of one log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Transactions {
-    /// By producer.
+    /// Open transactions by producer id.
     open: BTreeMap<i64, Open>,
-    /// The same, by where they begin.
+    /// Open transactions as (first offset, producer id).
     firsts: BTreeSet<(i64, i64)>,
-    /// In the order of their markers.
+    /// Completed transactions whose marker may still be truncated, in marker order.
     unsettled: VecDeque<Ended>,
-    /// In the order of their markers.
+    /// Aborted transactions, in marker order.
     aborted: VecDeque<Aborted>,
     /// The epoch of the coordinator that wrote a producer's last marker.
     coordinators: BTreeMap<i64, i32>,
 }
 
 impl Transactions {
-    /// Whether there is nothing to remember.
+    /// Whether there is no transaction state at all.
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty()
             && self.unsettled.is_empty()
@@ -135,7 +139,7 @@ impl Transactions {
 
     /// A producer's open transaction.
     pub(crate) fn open(&self, producer: i64) -> Option<Open> {
-        // Most logs never have one.
+        // Fast path: most logs have no transactions.
         if self.open.is_empty() { None } else { self.open.get(&producer).copied() }
     }
 
@@ -144,7 +148,7 @@ impl Transactions {
         self.coordinators.get(&producer).copied().unwrap_or(-1)
     }
 
-    /// A batch of a transaction was appended.
+    /// Records a transactional batch, which opens a transaction if the producer has none.
     pub(crate) fn wrote(&mut self, producer: i64, epoch: i16, base: i64) {
         if !self.open.contains_key(&producer) {
             self.begin(producer, Open { epoch, first: base });
@@ -162,7 +166,7 @@ impl Transactions {
         Some(open)
     }
 
-    /// A marker was appended. `settled`: nothing below is ever cut off.
+    /// Records a marker at offset `at`. Offsets below `settled` can no longer be truncated.
     pub(crate) fn end(&mut self, producer: i64, at: i64, marker: Marker, settled: i64) {
         while self.unsettled.len() >= UNSETTLED_MAX
             || self.unsettled.front().is_some_and(|it| it.marker < settled)
@@ -171,7 +175,7 @@ impl Transactions {
         }
         let newest = self.coordinators.entry(producer).or_insert(-1);
         *newest = marker.coordinator_epoch.max(*newest);
-        // Without records there is nothing to pass over.
+        // A transaction without records in this log needs no tracking.
         let Some(was) = self.close(producer) else { return };
         self.unsettled.push_back(Ended { producer, was, marker: at });
         if !marker.committed {
@@ -180,7 +184,8 @@ impl Transactions {
         }
     }
 
-    /// Where the first transaction begins that is not decided for good while everything below `settled` is.
+    /// The first offset of the earliest transaction that is open, or whose marker is at or above
+    /// `settled`.
     pub(crate) fn first_undecided(&self, settled: i64) -> Option<i64> {
         let unsettled = self.unsettled.iter().filter(|it| it.marker >= settled);
         let ended = unsettled.map(|it| it.was.first).min();
@@ -188,7 +193,7 @@ impl Transactions {
         [open, ended].into_iter().flatten().min()
     }
 
-    /// The aborted transactions with records among `range`, by where they begin.
+    /// The aborted transactions that overlap `range`, ordered by first offset.
     pub(crate) fn aborted(&self, range: Range<i64>) -> Vec<AbortedTransaction> {
         let from = self.aborted.partition_point(|it| it.marker < range.start);
         let mut found = Vec::new();
@@ -204,13 +209,13 @@ impl Transactions {
         found
     }
 
-    /// The same for who asks about every batch of the log.
+    /// An index of all aborted transactions, for callers that check every batch of the log.
     pub(crate) fn all_aborted(&self) -> AllAborted {
         let firsts = self.aborted.iter().map(|it| ((it.producer, it.marker), it.first));
         AllAborted(firsts.collect())
     }
 
-    /// Everything from `end` on is void, and with it markers that stood there.
+    /// Truncates to `end`. Transactions whose marker is removed become open again.
     pub(crate) fn truncate(&mut self, end: i64) {
         let late: Vec<i64> =
             self.open.iter().filter(|(_, it)| it.first >= end).map(|(id, _)| *id).collect();
@@ -226,27 +231,29 @@ impl Transactions {
         while self.aborted.pop_back_if(|it| it.marker >= end).is_some() {}
     }
 
-    /// No record of an aborted transaction is left below `to`: it was deleted, or compacted.
+    /// Removes the aborted transactions whose marker is below `to`, after their records were
+    /// deleted or compacted.
     pub(crate) fn forget_aborted(&mut self, to: i64) {
         while self.aborted.pop_front_if(|it| it.marker < to).is_some() {}
     }
 
-    /// Nothing is remembered of a producer any more but an open transaction.
+    /// Removes a producer's coordinator epoch. Its open transaction, if any, is kept.
     pub(crate) fn forget(&mut self, producer: i64) {
         self.coordinators.remove(&producer);
     }
 
-    /// The same for all producers that `knows` does not know.
+    /// Removes the coordinator epochs of all producers for which `is_known` is false.
     pub(crate) fn retain(&mut self, knows: impl Fn(i64) -> bool) {
         self.coordinators.retain(|producer, _| knows(*producer));
     }
 }
 
 impl Log {
-    /// Writes down how a transaction ended. It is durable when its ticket is.
+    /// Appends a commit or abort marker. It is durable once its ticket is.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was changed. A marker of an older epoch, of producer or coordinator, is refused.
+    /// Fails if the producer epoch or coordinator epoch is stale, or if the log cannot accept
+    /// writes; see [`AppendError`]. The log is then unchanged.
     pub fn end_transaction(
         &self,
         end: &TransactionEnd,
@@ -282,12 +289,13 @@ impl Log {
         })
     }
 
-    /// Where the first transaction begins that is not decided for good, while everything below `settled` is on every
-    /// replica that counts.
+    /// The first offset of the earliest transaction that is open or whose marker is not yet below
+    /// `settled`, the offset that all in-sync replicas have reached. This bounds the last stable
+    /// offset.
     #[inline]
     pub fn first_undecided(&self, settled: Offset) -> Option<Offset> {
         self.with_state(|state| {
-            // Most logs never have one.
+            // Fast path: most logs have no transactions.
             if state.transactions.is_empty() {
                 return None;
             }
@@ -296,8 +304,8 @@ impl Log {
         })
     }
 
-    /// Whether the log, cut back to `end`, would still know which transactions are open there. Of those whose markers were
-    /// committed it does not remember enough; only an unclean election cuts so deep.
+    /// Whether the open transactions can be reconstructed after truncating to `end`. That is not
+    /// possible below the high watermark, and only an unclean election truncates that far.
     pub fn knows_transactions_at(&self, end: Offset) -> bool {
         end >= self.high_watermark() || self.with_state(|state| state.transactions.is_empty())
     }
@@ -308,11 +316,11 @@ impl Log {
         ProducerEpoch::new(open.epoch)
     }
 
-    /// Reads like [`Log::read`], and says which transactions among what was read were aborted. `limit.end` must not be
-    /// beyond [`Log::first_undecided`].
+    /// Like [`Log::read`], and also returns the aborted transactions that overlap the result.
+    /// `limit.end` must not exceed [`Log::first_undecided`].
     ///
     /// # Errors
-    /// See [`ReadError`].
+    /// The same as for [`Log::read`].
     pub async fn read_committed(
         &self,
         from: Offset,
@@ -323,7 +331,8 @@ impl Log {
             let outcome = self.read(from, limit).await?;
             let range = from.get()..outcome.next.get();
             let aborted = self.with_state(|state| state.transactions.aborted(range));
-            // Compaction forgets a transaction with its records; these may have been read before.
+            // Retry if compaction ran meanwhile: it may have dropped an aborted transaction whose
+            // records were already read.
             if self.cleaned_offset() == cleaned {
                 return Ok((outcome, aborted));
             }

@@ -1,9 +1,10 @@
-//! Cutting a log back: a follower drops what its leader does not have, and begins anew where its
-//! leader's log starts.
+//! Log truncation: a follower removes records that its leader does not have, or restarts at the
+//! leader's log start offset.
 //!
-//! First all there is goes to segments, so that the journal owes nothing to the log. Then one entry
-//! says what stays, and only when that is durable, and nobody looks any more for what went, are files
-//! shortened and removed. A crash leaves the log as it was, or as it is to be.
+//! First the whole log is flushed to its segments, so that it no longer depends on the journal.
+//! Then one journal entry records the truncation. Files are shortened and deleted only once that
+//! entry is durable and recovery no longer checks them. After a crash, the log has either its old
+//! or its new state.
 
 use std::io;
 use std::rc::Rc;
@@ -24,7 +25,7 @@ use crate::segment::walk::Walk;
 use crate::store::round::Depth;
 use crate::store::{Inner, Ticket};
 
-/// Held while a log is cut back: nothing is appended to it.
+/// Guard that blocks appends during a truncation.
 struct Cutting<'a>(&'a Log);
 
 impl Drop for Cutting<'_> {
@@ -37,34 +38,34 @@ impl Drop for Cutting<'_> {
     }
 }
 
-/// Where a log is cut.
+/// Where a log is truncated.
 struct Cut {
-    /// Where it ends then: what was asked for, or less if a batch reaches beyond that.
+    /// The new log end offset. It is below the requested offset if that falls inside a batch.
     end: i64,
-    /// The segment that ends earlier, as it was looked at and as it will be.
+    /// The segment that is shortened, before and after.
     inside: Option<(SegmentState, SegmentState)>,
 }
 
-/// What stays of a region: its last part is cut off.
+/// The remainder of an index region after truncation.
 struct Remains {
     entry: IndexEntry,
-    /// Where the last batch that stays ends, in the segment.
+    /// Segment position at which the last retained batch ends.
     length: u32,
-    /// The offset after it.
+    /// The offset after that batch.
     next: i64,
-    /// Where the log ends.
+    /// The new log end offset.
     end: i64,
 }
 
 impl Log {
-    /// Takes everything from `to` on away, with its epochs and what its producers sent; the durable
-    /// offset falls. A batch that reaches beyond `to` goes as a whole, and so may others if what is
-    /// before them cannot be read: the log may end below `to`. Nothing happens if it ends there
-    /// already. It is durable when this returns; until then appends are refused with
+    /// Removes all records from offset `to` on, with their leader epochs and producer state, and
+    /// lowers the durable offset. The log may end below `to`: a batch that spans `to` is removed
+    /// whole, and so is a region that cannot be read. Does nothing if the log ends at or before
+    /// `to`. The truncation is durable on return; until then, appends fail with
     /// [`crate::AppendError::Busy`].
     ///
     /// # Errors
-    /// `to` lies below the log start, the log is gone, or the disk failed.
+    /// Fails if `to` is below the log start offset, the log was deleted, or the disk fails.
     pub async fn truncate(&self, to: Offset) -> Result<(), StoreError> {
         let store = self.store()?;
         let _cutting = self.begin_cutting(&store).await?;
@@ -76,7 +77,7 @@ impl Log {
                 return Ok(());
             }
             self.write_out(&store).await?;
-            // `None`: an index is being made anew.
+            // `None` means that an index is being rebuilt; retry.
             let Some(cut) = self.find_cut(&store, to.get()).await? else { continue };
             let held = self.hold_files(&store).await.map_err(|_ended| StoreError::Fenced)?;
             let as_it_was = cut.inside.as_ref().is_none_or(|(before, _)| {
@@ -91,29 +92,28 @@ impl Log {
         }
     }
 
-    /// Takes everything away and lets the log go on at `start`, which may lie above its end or below
-    /// its start. It is durable when this returns; until then appends are refused with
-    /// [`crate::AppendError::Busy`].
+    /// Removes all records and restarts the log at `start`, which may be any offset. The change is
+    /// durable on return; until then, appends fail with [`crate::AppendError::Busy`].
     ///
     /// # Errors
-    /// The log is gone, or the disk failed.
+    /// Fails if the log was deleted or the disk fails.
     pub async fn start_at(&self, start: Offset) -> Result<(), StoreError> {
         self.start_copy(start, &[]).await
     }
 
-    /// The same for a copy of a log that has lost its beginning: `producers` is what
-    /// [`Log::producers_before`] said there.
+    /// Like [`Log::start_at`], for a follower whose leader's log starts at `start`. `producers` is
+    /// the result of [`Log::producers_before`] on the leader.
     ///
     /// # Errors
-    /// The log is gone, or the disk failed.
+    /// Fails if the log was deleted or the disk fails.
     pub async fn start_copy(&self, start: Offset, producers: &[u8]) -> Result<(), StoreError> {
         let store = self.store()?;
         let producers = codec::unseal(producers).unwrap_or_else(|| {
-            // Worse would be to have no copy.
-            tracing::warn!(partition = %self.partition(), "what the leader knows of producers cannot be read");
+            // A replica without producer state is better than no replica.
+            tracing::warn!(partition = %self.partition(), "cannot decode the leader's producer state; continuing without it");
             Producers::default()
         });
-        // All of it must fit into one group of the journal.
+        // The producer state must fit into one journal group.
         let producers = producers.before(start.get(), store.config.tuning.group_bytes / 2);
         let _cutting = self.begin_cutting(&store).await?;
         loop {
@@ -127,7 +127,7 @@ impl Log {
         }
     }
 
-    /// One at a time.
+    /// Blocks appends, after waiting for any other truncation to finish.
     async fn begin_cutting(&self, store: &Inner) -> Result<Cutting<'_>, StoreError> {
         loop {
             let landed = store.memory.landed.notified();
@@ -141,7 +141,7 @@ impl Log {
         }
     }
 
-    /// Waits until all of the log is in its segments.
+    /// Flushes the whole log to its segments.
     async fn write_out(&self, store: &Rc<Inner>) -> Result<(), StoreError> {
         loop {
             let landed = store.memory.landed.notified();
@@ -170,7 +170,8 @@ impl Log {
         }
     }
 
-    /// Whether neither journal nor memory has anything that the segments lack.
+    /// Whether all of the log's data is in its segment files and all its journal entries are
+    /// durable.
     fn owes_nothing(&self, store: &Inner) -> bool {
         let settled =
             |part: &Part| part.unflushed() == 0 && part.outstanding.is_empty() && !part.preparing;
@@ -178,7 +179,8 @@ impl Log {
         said && !self.is_going() && self.with_parts(|parts| parts.iter().all(settled))
     }
 
-    /// Cuts the log, whose files the caller holds. One that is emptied keeps nothing but `producers`.
+    /// Performs the truncation. The caller must hold the log's file lock. If `producers` is given,
+    /// the log is emptied and gets that producer state.
     async fn cut(
         &self,
         store: &Rc<Inner>,
@@ -213,7 +215,8 @@ impl Log {
         }
         let shorter =
             shorter.filter(|it| self.segment_name(it.base) == Some(it.name()) && it.base < end);
-        // Its file may be one of those that go: nobody makes it before.
+        // The new segment may have the name of a file that is about to be deleted, so block its
+        // creation until then.
         let mut fresh = Part::new(end, 0);
         fresh.preparing = true;
         self.with_parts(|parts| parts.push_back(fresh));
@@ -223,7 +226,8 @@ impl Log {
         self.check();
         let told = emptied && knows > 0;
         if told {
-            // Both entries are in one group then: a crash leaves both or neither.
+            // Start a new journal group so that both entries are in it: a crash keeps both or
+            // neither.
             store.journal.gathers.borrow_mut().cut();
         }
         let entry = Entry::Truncate { log: self.id(), to: end, emptied, kept: &record };
@@ -241,7 +245,8 @@ impl Log {
         store.settled().await?;
         let names: Vec<_> = gone.iter().map(SegmentState::name).collect();
         store.remove_segment_files(self, &names).await;
-        // Who read the log meanwhile may have opened files that are gone now, one of them under the name of the new segment.
+        // Concurrent readers may have opened files that are now deleted, possibly under the new
+        // segment's name.
         self.0.cuts.set(self.0.cuts.get() + 1);
         names.iter().for_each(|name| store.files.forget(self.id(), name.base));
         if let Some(segment) = shorter {
@@ -251,7 +256,7 @@ impl Log {
         Ok(())
     }
 
-    /// Finds where to cut. `None`: an index changed meanwhile.
+    /// Finds the truncation point for offset `to`. `None` if an index changed in the meantime.
     async fn find_cut(&self, store: &Rc<Inner>, to: i64) -> Result<Option<Cut>, StoreError> {
         let segment = self.with_state(|state| {
             state.segments.iter().rev().find(|it| it.base < to && it.length > 0).cloned()
@@ -288,7 +293,7 @@ impl Log {
                     (after.length, after.end, to) = (remains.length, remains.next, remains.end);
                     break;
                 }
-                // Then the region before it is the last one.
+                // Nothing of this region remains, so continue with the previous one.
                 None => to = base + i64::from(entry.relative),
             }
         }
@@ -297,8 +302,8 @@ impl Log {
         Ok(found.then_some(Cut { end: to, inside: Some((before, after)) }))
     }
 
-    /// What stays of a region that begins below `to`, if any. One that cannot be read goes as a whole:
-    /// the leader has it.
+    /// The part of a region that remains below `to`, if any. An unreadable region is removed whole,
+    /// since the leader has its records.
     async fn cut_region(
         &self,
         store: &Rc<Inner>,
@@ -310,7 +315,7 @@ impl Log {
             Ok(block) if crc32c(&block) == entry.crc => block,
             Ok(_) | Err(ReadError::Io(_)) => {
                 let offset = base + i64::from(entry.relative);
-                tracing::error!(partition = %self.partition(), offset, "a damaged region is cut off");
+                tracing::error!(partition = %self.partition(), offset, "corrupt region at the truncation point; truncating to its start");
                 return Ok(None);
             }
             Err(error) => return Err(error.into()),
@@ -331,7 +336,8 @@ impl Log {
         }))
     }
 
-    /// Finds the largest timestamp of what stays of a segment; returns whether its index was there.
+    /// Recomputes the largest timestamp of a shortened segment. Returns false if its index changed
+    /// in the meantime.
     async fn find_newest(
         &self,
         store: &Rc<Inner>,
@@ -371,8 +377,8 @@ impl Log {
 }
 
 impl Inner {
-    /// Cuts a segment's files to what counts of them. What lies beyond is not data: if this fails or
-    /// is cut short, it only takes room.
+    /// Truncates a segment's files to their logical length. Best effort: bytes beyond that length
+    /// are ignored and only waste space.
     pub(crate) async fn shorten(&self, log: &Log, segment: &SegmentState) {
         let log_bytes = u64::from(round_up(segment.length));
         let index_bytes = u64::from(segment.pages) * PAGE_BYTES as u64;
@@ -383,7 +389,7 @@ impl Inner {
             };
             match shortened.await {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(%error, partition = %log.partition(), "a segment cannot be shortened");
+                    tracing::warn!(%error, partition = %log.partition(), "cannot truncate a segment file; its unused space is not freed");
                 }
                 Ok(()) | Err(_) => {}
             }

@@ -1,4 +1,5 @@
-//! Looking at what nobody reads, so that damage is found while others still have what it hit.
+//! Scrubbing: verifies data that is not being read, so that corruption is found while other
+//! replicas still have a copy.
 
 use protocol::offset::Offset;
 
@@ -7,11 +8,12 @@ use crate::log::state::SegmentState;
 use crate::log::{Log, offset};
 
 impl Log {
-    /// Reads about `bytes` from `from` on and compares them with their checksums. What no file has yet is left out. What is damaged counts as lost from then on: see [`Log::lost`]. Returns where to go on, or `None` at
-    /// the end.
+    /// Verifies about `bytes` of the log against its checksums, starting at `from`. Segments with
+    /// no flushed data are skipped. Corrupt offsets are quarantined (see [`Log::lost_ranges`]).
+    /// Returns the offset at which to continue, or `None` at the end.
     ///
     /// # Errors
-    /// The log is gone, or the disk cannot be read.
+    /// Fails if the log was deleted or the disk read fails.
     pub async fn verify(&self, from: Offset, bytes: usize) -> Result<Option<Offset>, ReadError> {
         self.check_files().await?;
         let from = from.get();
@@ -24,7 +26,7 @@ impl Log {
         let at = from.max(name.base);
         let next = match self.verified_regions(name, at, bytes).await {
             Ok(Some(regions)) => regions.end_offset,
-            // Another one is in its place, whose bytes are new.
+            // The segment was just replaced, so skip it.
             Ok(None) => end,
             Err(ReadError::Lost(lost)) => lost.end,
             Err(error) => return Err(error),
@@ -32,7 +34,7 @@ impl Log {
         Ok(Some(offset(next.max(at + 1))))
     }
 
-    /// Whether offsets are lost here, or the device failed to read some since the store was opened.
+    /// Whether any offsets are quarantined, or a disk read failed since the store was opened.
     pub fn has_lost(&self) -> bool {
         self.0.unreadable.get() || self.with_state(|state| !state.quarantined.is_empty())
     }

@@ -1,19 +1,20 @@
-//! Who must know at once what happens to a log: those who copy it, and those who say how far the copy is.
+//! Synchronous notifications of a log's progress, used by replication.
 
 use std::rc::Rc;
 
 use crate::log::Log;
 
-/// Told of a log's progress in the very call that makes it, so it must be brief, and must not change the log.
+/// An observer of a log. Its methods are called from within the operation that changes the log, so
+/// they must be fast and must not modify it.
 pub trait Watch {
-    /// Its end rose.
+    /// Called when the log end offset has advanced.
     fn appended(&self);
-    /// Its durable offset rose.
+    /// Called when the durable offset has advanced.
     fn became_durable(&self);
 }
 
 impl Log {
-    /// Has `watch` told from now on, in place of whoever was; `None`: nobody.
+    /// Replaces the log's observer. `None` removes it.
     pub fn watch(&self, watch: Option<Rc<dyn Watch>>) {
         self.0.is_watched.set(watch.is_some());
         *self.0.watch.borrow_mut() = watch;
@@ -21,7 +22,7 @@ impl Log {
 
     pub(crate) fn tell_appended(&self) {
         if self.0.is_watched.get() {
-            // Let go of first: whoever is told may give its place to another.
+            // Release the borrow first, because the observer may replace itself.
             let watch = self.0.watch.borrow().clone();
             watch.iter().for_each(|watch| watch.appended());
         }

@@ -1,4 +1,4 @@
-//! Manifests: round trip, damage, newer versions, other owners.
+//! Tests of manifests: round trips, corruption, newer versions and other owners.
 
 use super::*;
 
@@ -42,7 +42,7 @@ fn a_program_that_knows_no_journal_sets_refuses_a_manifest_that_names_one() {
     assert_eq!(Manifest::decode(&page).expect("intact"), changed);
     assert_eq!(page[8], 3);
     assert_eq!(manifest().encode()[8], 2);
-    // Neither version has the other's manifests.
+    // A version 2 manifest with a journal set is invalid.
     page[8] = 2;
     page[12..16].fill(0);
     sign(&mut page);
@@ -57,21 +57,22 @@ fn a_program_that_knows_no_levels_refuses_a_manifest_that_names_one() {
         let mut page = raised.encode();
         assert_eq!(Manifest::decode(&page).expect("intact"), raised);
         assert_eq!(page[8], 4);
-        // The level stands behind the cluster's id and the journal set: one that is newer than this program.
+        // The level follows the cluster id and the journal set. Overwrite it with unsupported
+        // values.
         let at = 42 + raised.identity.cluster.len() + 4;
         assert_eq!(page[at], 2);
         for (level, expected) in [
             (
                 9,
-                "the directory's formats are at level 9, and this release knows levels up to 2: run a newer release",
+                "the directory's formats are at level 9, and this release supports levels up to 2: run a newer release",
             ),
-            (1, "the manifest is damaged: the directory is not to be trusted"),
-            (0, "the manifest is damaged: the directory is not to be trusted"),
+            (1, "the manifest is damaged: the directory cannot be opened safely"),
+            (0, "the manifest is damaged: the directory cannot be opened safely"),
         ] {
             page[at] = level;
             page[12..16].fill(0);
             sign(&mut page);
-            let refused = Manifest::decode(&page).expect_err("not to be read");
+            let refused = Manifest::decode(&page).expect_err("must be rejected");
             assert_eq!(refused.to_string(), expected);
         }
     }

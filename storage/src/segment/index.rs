@@ -1,5 +1,5 @@
-//! The sparse index: where regions of a segment start, how large their timestamps are, and their
-//! checksums (`docs/format.md` 5.2).
+//! The sparse segment index: the position, largest timestamp and checksum of each region
+//! (`docs/format.md` 5.2).
 
 use crate::bytes::{Decoder, Encode, Short};
 use crate::limits::{INDEX_PAGE_ENTRIES, PAGE_BYTES};
@@ -8,17 +8,17 @@ use protocol::crc::crc32c;
 const MAGIC: [u8; 4] = *b"CLIX";
 const VERSION: u16 = 1;
 const FRONT_BYTES: usize = 64;
-/// Bytes of an entry.
+/// Encoded size of an index entry.
 pub(crate) const ENTRY_BYTES: usize = 24;
 
-/// The start of a region: whole batches up to the next entry's `position - gap`.
+/// Describes one region: the whole batches from `position` to the next entry's `position - gap`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
-    /// The first batch's base offset less the segment's.
+    /// The first batch's base offset, relative to the segment's.
     pub(crate) relative: u32,
-    /// Where that batch starts.
+    /// The position of the first batch.
     pub(crate) position: u32,
-    /// The largest timestamp in the region; -1: none.
+    /// The largest timestamp in the region, or -1 if there is none.
     pub(crate) max_timestamp: i64,
     /// CRC-32C of the region.
     pub(crate) crc: u32,
@@ -46,7 +46,7 @@ impl IndexEntry {
     }
 }
 
-/// Which segment an index belongs to.
+/// Identifies the segment that an index page belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) topic: [u8; 16],
@@ -54,32 +54,32 @@ pub(crate) struct Identity {
     pub(crate) base: i64,
 }
 
-/// One page: some regions and where the last of them ends.
+/// One page of an index file: its entries and the end of their last region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IndexPage {
     pub(crate) identity: Identity,
-    /// Its place in the file.
+    /// The page number within the file.
     pub(crate) number: u32,
     pub(crate) entries: Vec<IndexEntry>,
     pub(crate) end_position: u32,
     pub(crate) end_offset: i64,
-    /// In the segment up to the end of this page.
+    /// The largest timestamp in the segment up to the end of this page.
     pub(crate) max_timestamp: i64,
 }
 
-/// Why a page is not believed.
+/// Why an index page was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadIndex {
-    /// Missing, torn or flipped (R7).
+    /// The page is missing, torn or corrupt (R7).
     Damaged,
-    /// Intact, and of another partition or segment (R16).
+    /// The page is intact but belongs to another partition or segment (R16).
     Foreign,
-    /// Intact, and claims what the log does not have (R8).
+    /// The page is intact but inconsistent with the log (R8).
     Wrong,
 }
 
 impl IndexPage {
-    /// The block to write.
+    /// Encodes the page as one block.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut page = Vec::with_capacity(PAGE_BYTES);
         page.put(&MAGIC);
@@ -103,7 +103,7 @@ impl IndexPage {
         page
     }
 
-    /// Reads a page that should be number `number` of segment `identity`.
+    /// Decodes a page and checks that it is page `number` of segment `identity`.
     pub(crate) fn decode(page: &[u8], identity: &Identity, number: u32) -> Result<Self, BadIndex> {
         let page = page.get(..PAGE_BYTES).ok_or(BadIndex::Damaged)?;
         let mut unsigned = page.to_vec();

@@ -1,10 +1,10 @@
-//! Walking the batches in a segment's bytes, stepping over padding (`docs/format.md` 5.1).
+//! Iterates over the batches in a segment's bytes, skipping padding (`docs/format.md` 5.1).
 
 use protocol::batch::{BatchHeader, HEADER_BYTES, LENGTH_COVERS_FROM, MAGIC};
 
 use crate::limits::{BLOCK_BYTES, round_up};
 
-/// A batch's place.
+/// A batch and its position in the segment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Placed<'a> {
     /// Bytes from the start of the segment.
@@ -25,13 +25,14 @@ pub(crate) fn next_offset(header: &BatchHeader) -> i64 {
     header.base_offset().saturating_add(i64::from(header.last_offset_delta())).saturating_add(1)
 }
 
-/// A batch's size in bytes, if its length field can be true.
+/// A batch's size in bytes, or `None` if its length field is invalid.
 pub(crate) fn batch_bytes(header: &BatchHeader) -> Option<usize> {
     let size = usize::try_from(header.length()).ok()?.checked_add(LENGTH_COVERS_FROM)?;
     (size >= HEADER_BYTES && header.length() < i32::MAX - LENGTH_COVERS_FROM as i32).then_some(size)
 }
 
-/// The header at the front of `bytes`, if a batch that may follow `next` starts there.
+/// The header and size of the batch at the start of `bytes`, if it is plausible and its base offset
+/// is at least `next`.
 #[inline]
 pub(crate) fn header_at(bytes: &[u8], position: u32, next: i64) -> Option<(&BatchHeader, usize)> {
     let header = BatchHeader::peek(bytes)?;
@@ -44,7 +45,7 @@ pub(crate) fn header_at(bytes: &[u8], position: u32, next: i64) -> Option<(&Batc
     plausible.then_some((header, size))
 }
 
-/// The batches in `bytes`, which start at `position` of a segment.
+/// An iterator over the batches in `bytes`, which start at `position` in a segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Walk<'a> {
     bytes: &'a [u8],
@@ -54,7 +55,8 @@ pub(crate) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    /// `next` is the offset expected first; smaller ones are not batches but padding.
+    /// `next` is the first expected offset. A header with a lower base offset is treated as
+    /// padding.
     pub(crate) const fn new(bytes: &'a [u8], position: u32, next: i64) -> Self {
         Self { bytes, at: 0, position, next }
     }

@@ -1,5 +1,4 @@
-//! What a store does besides: retention, removal of files, growth of the ring, things that do not
-//! belong.
+//! Background work of a store: retention, file deletion, ring growth and cleanup of unknown files.
 
 use std::io;
 use std::path::Path;
@@ -18,16 +17,17 @@ use crate::log::state::Lifecycle;
 use crate::segment::SegmentName;
 use crate::store::{Inner, Rule, init};
 
-/// For so long nothing is written before replayed bytes are taken care of, and so often that is awaited.
+/// Replayed data is flushed once the journal has been idle for `IDLE`. That is checked up to
+/// `IDLE_TRIES` times.
 const IDLE: Duration = Duration::from_secs(1);
 const IDLE_TRIES: usize = 10;
-/// After so long a directory that could not be removed is tried again.
+/// Backoff before retrying a failed directory removal.
 const REMOVE_AGAIN: Duration = Duration::from_secs(1);
 
 impl Inner {
-    /// Writes what replay put into memory to its segments and lets go of that memory, once nobody is
-    /// in a hurry: no reader has asked for it since the start. A store that is written to all the time
-    /// comes to it by and by.
+    /// Once the journal is idle, flushes the data that replay loaded into memory and frees that
+    /// memory, which readers have not needed. A store that is never idle does the same gradually
+    /// through normal flushing.
     pub(crate) async fn let_go_of_replayed(self: Rc<Self>) {
         for _ in 0..IDLE_TRIES {
             let before = self.durability.durable_sequence.get();
@@ -36,7 +36,7 @@ impl Inner {
                 return;
             }
             if self.durability.durable_sequence.get() == before {
-                // A fenced store has said why.
+                // Ignore the error: fencing has already logged it.
                 if self.flush_all().await.is_ok() {
                     self.evict_down_to(0, usize::MAX);
                     self.world.release_memory();
@@ -46,7 +46,7 @@ impl Inner {
         }
     }
 
-    /// One pass over all logs, for what becomes due as time passes.
+    /// Runs one maintenance pass over all logs.
     pub(crate) async fn tick(self: &Rc<Self>, now_ms: i64) -> Result<(), Fenced> {
         let reach = self.retention_reach().await;
         let logs: Vec<Log> = self.logs.borrow().values().cloned().collect();
@@ -69,7 +69,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Whether it is time to look at the limits of age and size.
+    /// Whether time and size retention are due.
     async fn retention_reach(&self) -> Reach {
         let free = if self.health.disk_full.get() {
             Some(0)
@@ -84,9 +84,9 @@ impl Inner {
     }
 
     async fn remove_segments(self: &Rc<Self>, log: &Log, names: &[SegmentName]) {
-        // Not under the flusher's hands; it comes back soon.
+        // Skip the log while it is being flushed; the next tick retries.
         let Some(_busy) = log.begin_flush() else { return };
-        // Compaction may have put another in its place while this waited.
+        // Compaction may have replaced some of these segments in the meantime.
         let names: Vec<_> = names.iter().copied().filter(|name| log.knows(*name)).collect();
         for name in &names {
             log.drop_segment(self, name.base);
@@ -110,13 +110,13 @@ impl Inner {
         if let Err(error) = self.disk.remove_file(path).await
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, path = %path.display(), "a file cannot be removed");
+            tracing::warn!(%error, path = %path.display(), "cannot remove a file");
         }
     }
 
-    /// Removes, or sets aside, the files of a log whose deletion is durable.
+    /// Deletes the files of a log whose deletion is durable, or moves them to `.stray`.
     pub(crate) async fn remove_files(self: &Rc<Self>, log: Log) {
-        // Nothing may follow the mark of a clean stop.
+        // No entry may follow the clean shutdown marker.
         if self.refuses() || self.settled().await.is_err() {
             return;
         }
@@ -133,17 +133,18 @@ impl Inner {
         while let Err(error) =
             if stray { self.set_aside(&log).await } else { self.remove_dir(&log).await }
         {
-            tracing::warn!(%error, partition = %log.partition(), "a log's files cannot be removed");
+            tracing::warn!(%error, partition = %log.partition(), "cannot remove the files of a deleted log; will retry");
             self.world.sleep(REMOVE_AGAIN).await;
             if self.ends() {
                 return;
             }
         }
-        // The journal keeps the log as one being deleted: the next start does the same once more.
+        // The journal still lists the log as being deleted, so the next start repeats the removal.
         if self.refuses() {
             return;
         }
-        // Never after this: what is in the directory then may be another log's, and of another shard.
+        // After this entry, recovery never touches the directory again: it may then belong to
+        // another log, possibly on another shard.
         let shard = u32::from(self.config.shard.0);
         let removed = self.say(&log, &Entry::Disown { log: log.id(), shard });
         if self.durable(removed.0).await.is_ok() {
@@ -189,7 +190,8 @@ impl Inner {
         self.disk.sync_dir(self.paths.topic(log.partition().topic)).await
     }
 
-    /// Moves what does not belong out of a partition's directory (R14).
+    /// Moves unknown files out of a partition's directory (R14), and deletes leftovers of
+    /// compaction.
     pub(crate) async fn sweep_partition(self: &Rc<Self>, log: &Log) -> io::Result<()> {
         let dir = self.paths.partition(log.partition());
         let names = match self.disk.list(&dir).await {
@@ -215,13 +217,13 @@ impl Inner {
                 crate::store::files::topic_name(log.partition().topic),
                 log.partition().index
             );
-            tracing::warn!(partition = %log.partition(), name, "an unknown file is set aside");
+            tracing::warn!(partition = %log.partition(), name, "unknown file in a partition directory; moving it to .lost");
             move_into(&self.disk, &dir.join(&name), &self.paths.lost(), &kept).await?;
         }
         Ok(())
     }
 
-    /// Adds a file to the ring, in the background.
+    /// Grows the ring in the background, up to a tenth of the available disk space.
     pub(crate) fn grow_soon(self: &Rc<Self>) {
         if self.journal.growing.replace(true) {
             return;
@@ -238,7 +240,7 @@ impl Inner {
                     break;
                 }
                 if let Err(error) = inner.grow().await {
-                    tracing::warn!(%error, "the journal cannot grow");
+                    tracing::warn!(%error, "cannot add a ring file to the journal");
                     break;
                 }
             }
@@ -246,8 +248,8 @@ impl Inner {
         });
     }
 
-    /// Adds a file to the ring: written with zeros behind its mark, synced, its name durable, and counted in the
-    /// superblock, before it is used.
+    /// Adds a file to the ring. Before it is used, it is zeroed, marked as unused, synced with its
+    /// directory entry, and counted in the superblock.
     pub(crate) async fn grow(&self) -> io::Result<()> {
         let turn = self.journal.superblock_turn.acquire(1).await;
         let (slot, file_bytes) = {
@@ -280,7 +282,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Counts a rule that was applied after the start.
+    /// Counts a recovery rule that was applied after startup.
     pub(crate) fn hit(&self, rule: Rule) {
         let mut rules = self.health.rules.get();
         rules[rule as usize] += 1;
@@ -301,7 +303,7 @@ pub(crate) async fn move_into(disk: &Disk, from: &Path, into: &Path, name: &str)
         return disk.remove_dir_all(from).await;
     }
     match disk.rename(from, &to).await {
-        // It went away by itself.
+        // The source no longer exists, so there is nothing to move.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(()) => disk.sync_dir(into).await,

@@ -1,10 +1,12 @@
-//! How reads from the disk share it with the journal.
+//! Schedules catch-up reads so that they do not delay journal writes.
 //!
-//! Ten consumers that catch up put ten megabytes into the device's queue, and every write of the journal waits behind all of
-//! them. So while clients append, reads stand in line here instead, and go in pieces, each when a group has landed. A piece
-//! is as large as the device reads in twice the time of a small one. That is measured all the time: a device that is slow to
-//! answer but wide gets megabytes at once. Or it is twice as large as the groups are: readers must be able to gain on any load
-//! of writes. While nobody appends, reads go as they come.
+//! Ten lagging consumers can put ten megabytes into the device queue, and every journal write would
+//! wait behind them. While clients append, reads therefore queue here and are issued in pieces,
+//! each after a journal group completes. A piece is as large as the device can read in twice the
+//! time of a small read. That size is measured continuously, so a device with high latency and high
+//! bandwidth gets megabytes at once. A piece is also at least twice the size of the journal groups,
+//! so that readers can catch up with any write load. While no client appends, reads are issued
+//! immediately.
 
 use std::cell::Cell;
 use std::io;
@@ -18,29 +20,30 @@ use runtime::{File, Nanos, ReadBlock, TaskClass};
 use crate::limits::{BLOCK_BYTES, round_down, round_up};
 use crate::store::Inner;
 
-/// Bytes of reads that may be under way: at least, and at most.
+/// Bounds for the read window: the number of read bytes in flight.
 const WINDOW_MIN: u32 = 64 << 10;
 const WINDOW_MAX: u32 = 16 << 20;
-/// The window, however wide, is lent in so many shares.
+/// The window is divided into this many semaphore units, whatever its size.
 const SHARES: u64 = 1 << 16;
-/// So long after the last group the next one is not expected any more.
+/// Appends count as ongoing for this long after the last journal group.
 const APPENDS_LAST: Duration = Duration::from_millis(100);
-/// A journal that hangs does not stop readers.
+/// Maximum wait for a journal group, so that a stalled journal does not block readers.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// Of so many reads one has the device for itself, and begins with a small piece.
+/// One in this many reads is a latency probe: it runs alone and starts with a small piece.
 const PROBE_EVERY: u32 = 16;
 
-/// What reads may take of the device.
+/// State of the catch-up read scheduler.
 pub(crate) struct CatchUp {
     shares: Semaphore,
-    /// Bytes that may be under way; whole blocks.
+    /// Maximum read bytes in flight. A multiple of the block size.
     window: Cell<u32>,
-    /// How long [`WINDOW_MIN`] takes without other reads, as a moving average; zero before the first.
+    /// Moving average of the latency of a [`WINDOW_MIN`] read without concurrent reads. Zero until
+    /// first measured.
     small_takes: Cell<Duration>,
     /// Reads since the last probe.
     unprobed: Cell<u32>,
-    /// When the last group landed, and its bytes.
+    /// Completion time and size of the last journal group.
     landed: Cell<Option<Nanos>>,
     landed_bytes: Cell<usize>,
 }
@@ -57,7 +60,7 @@ impl CatchUp {
         }
     }
 
-    /// A group of the journal is on disk.
+    /// Records that a journal group was written.
     pub(crate) fn group_landed(&self, now: Nanos, bytes: usize) {
         self.landed_bytes.set(bytes);
         self.landed.set(Some(now));
@@ -69,7 +72,7 @@ impl CatchUp {
 
     fn small_took(&self, took: Duration) {
         let usual = self.small_takes.get();
-        // One stall of the device says little of the next read, also if the first one met it.
+        // Limit the effect of a single device stall, even if it hit the first measurement.
         let average = (usual * 3 + took.min(usual * 2)) / 4;
         self.small_takes.set(if usual.is_zero() || took * 8 < usual { took } else { average });
     }
@@ -83,7 +86,8 @@ impl CatchUp {
 }
 
 impl Inner {
-    /// Reads bytes of a segment, fewer only at the file's end, without being in the journal's way.
+    /// Reads a byte range of a segment without delaying journal writes. Returns fewer bytes only at
+    /// the end of the file.
     pub(crate) async fn read_between_groups(
         self: &Rc<Self>,
         file: Rc<File>,
@@ -94,11 +98,11 @@ impl Inner {
         if !lately && self.journal.flight.borrow().is_empty() {
             return file.read_at(range.start.into(), range.len()).await;
         }
-        // In a task of its own. The caller's may be one in the background, or wait for a peer that does not read, and all
-        // who stand behind it in line would wait as long.
+        // Use a separate task. The caller may be a background task or may be blocked on a slow
+        // peer, which would delay all reads queued behind it.
         let (store, (sender, receiver)) = (Rc::clone(self), oneshot());
         self.world.spawn(TaskClass::Serve, async move {
-            // The caller may have left.
+            // The caller may have been cancelled.
             drop(sender.send(store.read_in_pieces(&file, range).await));
         });
         receiver.await.unwrap_or(Err(io::ErrorKind::Interrupted.into()))
@@ -115,7 +119,8 @@ impl Inner {
         let mut at = blocks.start;
         while at < blocks.end {
             let due = self.readers_due();
-            // Where more is written than this is long, bytes matter and not tails.
+            // If the journal groups are large compared to this read, throughput matters more than
+            // tail latency, so do not wait.
             if (due as usize) < blocks.len() {
                 self.let_a_group_land().await;
             }
@@ -128,7 +133,7 @@ impl Inner {
             if is_alone && piece == WINDOW_MIN {
                 reads.small_took(took);
             }
-            // Of a window that is mostly empty nothing is learned.
+            // Adjust the window only when at least half of it is in use.
             if piece >= window || !is_alone && reads.shares.free() <= SHARES / 2 {
                 reads.window_took(took);
             }
@@ -141,20 +146,21 @@ impl Inner {
         Ok(chunk.slice(within(range.start)..within(range.end)).into())
     }
 
-    /// Bytes of reads that may be under way for what is being written; whole blocks.
+    /// The read window that keeps up with the current writes: twice their size, in whole blocks.
     fn readers_due(&self) -> u32 {
         let flying: usize = self.journal.flight.borrow().iter().map(|it| it.bytes).sum();
         let written = flying.max(self.catch_up.landed_bytes.get());
         round_down((2 * written).min(WINDOW_MAX as usize) as u32)
     }
 
-    /// A durable write is two requests to most devices, and would wait for a piece before each.
+    /// Waits for the oldest journal group in flight. On most devices a durable write is two
+    /// requests, and each would otherwise queue behind a read.
     async fn let_a_group_land(&self) {
         let oldest =
             self.journal.flight.borrow().front().map(|it| (it.sequence, it.since + WAIT_MAX));
         let now = self.world.now();
         if let Some((sequence, until)) = oldest.filter(|(_, until)| now < *until) {
-            // What has become of it is for those who append: a store that is fenced can still be read.
+            // Ignore the result: a fenced store can still be read.
             let _landed = self.world.timeout(until.since(now), self.durable(sequence)).await;
         }
     }

@@ -1,4 +1,4 @@
-//! From written to durable: groups come back in any order and count in theirs.
+//! Tracks durability. Journal groups complete in any order, but become durable in sequence order.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -12,22 +12,22 @@ use crate::log::Log;
 use crate::store::Inner;
 use crate::store::stats::add;
 
-/// A disk that keeps up has written a group by then.
+/// A healthy disk writes a journal group within this time.
 const GROUP_TIME_USUAL: Duration = Duration::from_millis(10);
 
-/// A group on its way to the disk.
+/// A journal group whose write is in flight.
 pub(crate) struct Flying {
     pub(crate) sequence: u64,
     pub(crate) since: Nanos,
-    /// Where it ends in the journal.
+    /// The group's end position in the journal.
     pub(crate) end: u64,
-    /// Of records and entries, whichever way they go.
+    /// Bytes of records and entries, including those written directly to segments.
     pub(crate) bytes: usize,
     pub(crate) done: bool,
     pub(crate) runs: Vec<FlyingRun>,
 }
 
-/// What becomes durable with a group.
+/// A run that becomes durable with its group.
 pub(crate) struct FlyingRun {
     pub(crate) log: Log,
     pub(crate) segment: i64,
@@ -36,14 +36,14 @@ pub(crate) struct FlyingRun {
 }
 
 impl Inner {
-    /// Whether the disk has more to do than it can, so that those who write wait for it.
+    /// Whether the disk is overloaded, so that writers are waiting for it.
     pub(crate) fn disk_is_slow(&self) -> bool {
         let flight = self.journal.flight.borrow();
         let waits = flight.front().map(|it| self.world.now().since(it.since));
         waits.is_some_and(|waits| waits.max(self.durability.group_took.get()) > GROUP_TIME_USUAL)
     }
 
-    /// A group and all extents it names are on disk.
+    /// Records that a group and all its extents are on disk.
     pub(crate) fn group_done(self: &Rc<Self>, sequence: u64) {
         let now = self.world.now();
         if let Some(flying) =
@@ -89,16 +89,16 @@ impl Inner {
         }
     }
 
-    /// Waits until the journal says of everything that is durable that it is. Files whose removal
-    /// was decided in a group go only then: replay takes an extent that is not there for one that
-    /// was never written, unless a later group says that it was, and ends the chain at its group.
+    /// Waits for a journal group that records all currently durable groups as durable. Files may be
+    /// deleted only after that (`docs/format.md` 3.4, rule 6). Otherwise replay would treat a
+    /// missing extent as a torn write and end the chain at its group.
     pub(crate) async fn settled(&self) -> Result<(), Fenced> {
         let sequence = self.journal.gathers.borrow_mut().add_marker(self.config.tuning.group_bytes);
         self.journal.wake_writer.notify_one();
         self.durable(sequence).await
     }
 
-    /// Waits for a group.
+    /// Waits until the group with this sequence number is durable.
     pub(crate) async fn durable(&self, sequence: u64) -> Result<(), Fenced> {
         poll_fn(|context| {
             if self.durability.durable_sequence.get() >= sequence {
@@ -119,8 +119,9 @@ impl Inner {
         .await
     }
 
-    /// If the journal has fallen idle and its last group said something, an empty group follows
-    /// soon: it says that everything before it is durable, so that a crash leaves no doubt.
+    /// If the journal is idle and its last group had entries, schedules an empty group. It records
+    /// that all earlier groups are durable, so that recovery can distinguish corruption from a torn
+    /// tail.
     fn mark_idle(self: &Rc<Self>) {
         let idle = self.journal.flight.borrow().is_empty()
             && self.journal.gathers.borrow().front().is_none();

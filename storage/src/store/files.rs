@@ -1,4 +1,4 @@
-//! Paths, and the segment files that are open.
+//! Paths within a log directory, and the cache of open segment files.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,19 +10,19 @@ use runtime::File;
 
 use crate::segment::SegmentName;
 
-/// `<topic id>` as directories are named: the UUID in lower-case hyphenated form.
+/// The directory name of a topic: its id as a lower-case hyphenated UUID.
 pub(crate) fn topic_name(topic: TopicId) -> String {
     uuid::Uuid::from_bytes(topic.get()).as_hyphenated().to_string()
 }
 
-/// The topic a directory name stands for.
+/// Parses a topic directory name.
 pub(crate) fn parse_topic(name: &str) -> Option<TopicId> {
     let uuid = uuid::Uuid::try_parse(name).ok()?;
     let topic = TopicId::new(uuid.into_bytes());
     (topic_name(topic) == name).then_some(topic)
 }
 
-/// Where things are below a log directory.
+/// Builds the paths within a log directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Paths {
     pub(crate) root: PathBuf,
@@ -35,7 +35,7 @@ pub(crate) fn set_name(set: u32) -> String {
     if set == 0 { "shards".to_owned() } else { format!("shards-{set}") }
 }
 
-/// The set of journals that a directory of that name holds.
+/// Parses the directory name of a journal set.
 pub(crate) fn parse_set(name: &str) -> Option<u32> {
     let set = name.strip_prefix("shards")?;
     let set = if set.is_empty() { 0 } else { set.strip_prefix('-')?.parse().ok()? };
@@ -43,7 +43,7 @@ pub(crate) fn parse_set(name: &str) -> Option<u32> {
 }
 
 impl Paths {
-    /// Those of a shard whose journal is in that set.
+    /// The paths for `shard`, whose journal is in journal set `set`.
     pub(crate) fn new(root: &Path, set: u32, shard: u32) -> Self {
         Self {
             root: root.to_owned(),
@@ -80,7 +80,7 @@ impl Paths {
     pub(crate) fn log_of(&self, partition: TopicPartition, name: SegmentName) -> PathBuf {
         self.partition(partition).join(format!("{}.log", name.stem()))
     }
-    /// Its index file.
+    /// The index file of a segment of any generation.
     pub(crate) fn index_of(&self, partition: TopicPartition, name: SegmentName) -> PathBuf {
         self.partition(partition).join(format!("{}.index", name.stem()))
     }
@@ -92,7 +92,7 @@ impl Paths {
     }
 }
 
-/// Which open file.
+/// Identifies a segment's log file or index file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FileKey {
     pub(crate) log: u32,
@@ -100,7 +100,7 @@ pub(crate) struct FileKey {
     pub(crate) index: bool,
 }
 
-/// Open segment and index files, the least recently used closed first.
+/// An LRU cache of open segment and index files.
 pub(crate) struct OpenFiles {
     open: RefCell<Open>,
     files_max: usize,
@@ -109,7 +109,7 @@ pub(crate) struct OpenFiles {
 #[derive(Default)]
 struct Open {
     files: BTreeMap<FileKey, (Rc<File>, u64)>,
-    /// By when they were used last.
+    /// Keys in order of last use.
     order: BTreeMap<u64, FileKey>,
     clock: u64,
 }
@@ -137,7 +137,7 @@ impl OpenFiles {
         Some(file.clone())
     }
 
-    /// Keeps a file. Those it pushes out close when their last user lets go.
+    /// Caches a file. An evicted file is closed when its last user drops it.
     pub(crate) fn put(&self, key: FileKey, file: File) -> Rc<File> {
         let open = &mut *self.open.borrow_mut();
         open.remove(key);
@@ -153,7 +153,7 @@ impl OpenFiles {
         file
     }
 
-    /// Forgets the files of one segment.
+    /// Evicts the files of one segment.
     pub(crate) fn forget(&self, log: u32, base: i64) {
         let open = &mut *self.open.borrow_mut();
         for index in [false, true] {
@@ -161,7 +161,7 @@ impl OpenFiles {
         }
     }
 
-    /// Forgets the files of a log.
+    /// Evicts all files of a log.
     pub(crate) fn forget_log(&self, log: u32) {
         let open = &mut *self.open.borrow_mut();
         open.files.retain(|key, _| key.log != log);

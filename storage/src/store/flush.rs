@@ -1,5 +1,5 @@
-//! From the journal to the segments: the flusher writes what the ring can no longer keep or memory
-//! no longer hold, syncs it, and has a checkpoint taken before ring files are used again.
+//! The flusher. When the ring or memory fills up, it writes journaled data to the segments and
+//! syncs them. It takes a checkpoint before ring files are reused.
 
 use std::io;
 use std::ops::Range;
@@ -20,25 +20,25 @@ use crate::store::ring::Generation;
 use crate::store::round::{Depth, ROUND_BYTES};
 use crate::store::stats::add;
 
-/// Logs flushed in one round.
+/// Maximum number of logs per flush round.
 const ROUND_LOGS: usize = 256;
-/// Cached chunks looked at after an append while memory is short.
+/// Maximum number of cached chunks that an append tries to evict when the cache is full.
 pub(crate) const EVICT_TRIES: usize = 16;
 
-/// Of the ring's bytes that are released, one in so many may be repeated.
+/// At most 1/`REPEATED_SHARE` of the released ring bytes may be journaled again.
 const REPEATED_SHARE: u64 = 4;
 
-/// What there is to do.
+/// The reason for a flush pass.
 enum Need {
-    /// Ring files up to a generation.
+    /// Release the ring files below this generation.
     Release(Generation),
-    /// Memory.
+    /// Reduce the unflushed data in memory.
     Room,
-    /// Everything, and a checkpoint.
+    /// Flush everything and take a checkpoint.
     All,
 }
 
-/// Runs until the store stops.
+/// The flusher task. Runs until the store stops.
 pub(crate) async fn run(inner: Rc<Inner>) {
     loop {
         let woken = inner.memory.wake_flusher.notified();
@@ -58,7 +58,7 @@ pub(crate) async fn run(inner: Rc<Inner>) {
             }
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 if !inner.health.disk_full.replace(true) {
-                    tracing::warn!(%error, "no room on the disk: appends are refused");
+                    tracing::warn!(%error, "the disk is full; rejecting appends until space is freed");
                 }
                 inner.world.sleep(Duration::from_millis(50)).await;
             }
@@ -83,29 +83,28 @@ impl Inner {
         (full || self.health.disk_full.get()).then_some(Need::Room)
     }
 
-    /// Logs that share memory and ring.
+    /// Number of dirty logs, which share the memory and the ring.
     pub(crate) fn busy_logs(&self) -> usize {
         self.memory.dirty.borrow().len()
     }
 
-    /// Bytes in memory from which on the flusher writes: it keeps pace with the appends from there
-    /// instead of waiting until it must write all there is at once. With as many logs as one likes
-    /// each then gets its turn once in a lap of twice these bytes, which is why it is below half of
-    /// a ring that will not grow.
+    /// Unflushed bytes above which the flusher starts writing. It then keeps pace with appends
+    /// instead of writing everything at once. Each log is flushed about once per twice this many
+    /// bytes, so the threshold is below half of a ring that cannot grow.
     pub(crate) fn flush_from(&self) -> u64 {
         let memory = self.config.unflushed_bytes / 4 * 3;
         let ring = self.journal.ring.borrow();
         if ring.may_grow(self.busy_logs()) { memory } else { memory.min(ring.bytes() / 8 * 3) }
     }
 
-    /// Has the flusher look whether there is something to write, if memory is scarce.
+    /// Wakes the flusher if the unflushed data exceeds the threshold.
     pub(crate) fn flush_if_full(&self) {
         if self.memory.unflushed.get() > self.flush_from() {
             self.memory.wake_flusher.notify_one();
         }
     }
 
-    /// Returns whether there was anything to do.
+    /// Runs one flush pass. Returns whether there was any work.
     async fn flush_pass(self: &Rc<Self>, need: Need) -> io::Result<bool> {
         match need {
             Need::Release(cut) => {
@@ -116,7 +115,7 @@ impl Inner {
                 self.memory.released.notify_all();
             }
             Need::Room => {
-                // If memory is full of last blocks they go, too.
+                // If memory is full of partial last blocks, flush those too.
                 let depths = [Depth::Blocks, Depth::Everything].into_iter();
                 let mut full = depths.map(|depth| (self.fullest(depth), depth));
                 match full.find(|(logs, _)| !logs.is_empty()) {
@@ -128,7 +127,8 @@ impl Inner {
                 self.memory.room.notify_all();
             }
             Need::All => {
-                // Taken before: what comes meanwhile lies in this generation or later.
+                // Take the anchor first: data appended during the flush is in this generation or a
+                // later one.
                 let anchor = self.journal.ring.borrow().live.back().map(|it| (it.number, it.first));
                 self.flush_dirty(None, Depth::Everything).await?;
                 if let Some((number, first)) = anchor {
@@ -143,8 +143,9 @@ impl Inner {
         Ok(true)
     }
 
-    /// The logs with most bytes to write, enough of them for one round. None if more than half of what
-    /// fills memory is on its way already: the writer has it, and part of it goes to the segments itself.
+    /// The logs with the most writable bytes, enough for one round. Empty if more than half of the
+    /// unflushed data is not writable yet: the journal writer is handling it, and writes part of it
+    /// directly to segments.
     fn fullest(&self, depth: Depth) -> Vec<Log> {
         let by_id = self.by_id.borrow();
         let dirty = self.memory.dirty.borrow();
@@ -171,7 +172,7 @@ impl Inner {
         owing.iter().take(ROUND_LOGS).take_while(enough).map(|(_, log)| (*log).clone()).collect()
     }
 
-    /// Has everything flushed and a checkpoint taken.
+    /// Requests a full flush and a checkpoint, and waits for them.
     pub(crate) async fn flush_all(&self) -> Result<(), Fenced> {
         self.memory.release_all.set(true);
         self.memory.wake_flusher.notify_one();
@@ -196,14 +197,14 @@ impl Inner {
             ids.iter().filter_map(|id| by_id.get(id).cloned()).collect()
         };
         if let Depth::Below(cut) = depth {
-            // More than a share of what is released must not come back at once.
+            // Limit how much of the released space is refilled with repeated bytes.
             let mut room = self.journal.ring.borrow().bytes_below(cut) / REPEATED_SHARE;
             logs.retain(|log| !self.repeat(log, cut, &mut room));
         }
         self.flush_in_rounds(logs, depth).await
     }
 
-    /// Flushes logs, not too many at once.
+    /// Flushes the given logs, a bounded number per round.
     pub(crate) async fn flush_in_rounds(
         self: &Rc<Self>,
         mut logs: Vec<Log>,
@@ -227,8 +228,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Repeats a log's last few bytes in the journal, if that is all it owes below generation `cut`:
-    /// that is less than a block of its segment, and no sync of its own.
+    /// Journals a log's last partial block again, if that is its only unflushed data below
+    /// generation `cut`. This avoids a padded segment write and a sync. Returns whether it did.
     fn repeat(&self, log: &Log, cut: u64, room: &mut u64) -> bool {
         if *room < u64::from(BLOCK_BYTES) || log.is_going() || log.is_flushing() {
             return false;
@@ -249,7 +250,7 @@ impl Inner {
         true
     }
 
-    /// A write to a segment is synced.
+    /// Records that a segment write is synced.
     pub(crate) fn piece_landed(&self, log: &Log, base: i64, range: &Range<u32>) {
         let risen = log.landed(base, range);
         self.sub_unflushed(risen);
@@ -257,7 +258,7 @@ impl Inner {
         self.memory.landed.notify_all();
     }
 
-    /// Syncs a file; after an error nothing is ever synced again.
+    /// Syncs a file. A failed sync must never be retried.
     pub(crate) async fn sync(&self, file: &File) -> io::Result<()> {
         add(&self.counters.syncs, 1);
         let outcome = file.sync().await;
@@ -267,7 +268,7 @@ impl Inner {
         outcome
     }
 
-    /// Syncs files and directories side by side; after an error nothing is ever synced again.
+    /// Syncs files and directories concurrently. A failed sync must never be retried.
     pub(crate) async fn sync_all(&self, files: &[Rc<File>], dirs: Vec<PathBuf>) -> io::Result<()> {
         if files.is_empty() && dirs.is_empty() {
             return Ok(());
@@ -281,7 +282,7 @@ impl Inner {
         self.disk.sync_all(files, dirs).await
     }
 
-    /// Keeps the list of logs that owe bytes to their segments.
+    /// Updates a log's entry in the set of logs with unflushed data.
     pub(crate) fn update_dirty(&self, log: &Log) {
         let oldest = log.oldest_generation().filter(|_| !log.is_going());
         let before = log.dirty_generation(oldest);
@@ -297,18 +298,19 @@ impl Inner {
         }
     }
 
-    /// Notes which ring generation carries bytes of a log.
+    /// Records which ring generation holds a byte range of a log.
     pub(crate) fn mark(&self, log: &Log, base: i64, generation: u64, from: u32, to: u32) {
         log.with_part(base, |part| part.mark(generation, from, to));
         self.update_dirty(log);
     }
 
-    /// Lets go of the oldest chunks while there are too many, looking at so many at most.
+    /// Evicts the oldest chunks while the cache is over its limit, trying at most `tries_max`
+    /// chunks.
     pub(crate) fn evict(&self, tries_max: usize) {
         self.evict_down_to(self.config.cache_bytes, tries_max);
     }
 
-    /// The same until so many bytes are left.
+    /// Like `evict`, with `cache_bytes` as the limit.
     pub(crate) fn evict_down_to(&self, cache_bytes: u64, tries_max: usize) {
         let mut tries = self.memory.cache_order.borrow().len().min(tries_max);
         while self.memory.cached.get() > cache_bytes && tries > 0 {

@@ -1,4 +1,4 @@
-//! What waits to be written: appends and changes of all logs, gathered into groups.
+//! Group commit: collects the appends and entries of all logs into pending journal groups.
 
 use std::collections::VecDeque;
 
@@ -6,18 +6,18 @@ use crate::journal::entry::Run;
 use crate::limits::{ENTRY_HEADER_BYTES, TABLE_ROW_BYTES};
 use crate::log::Log;
 
-/// Room for the items of a small group.
+/// Initial capacity of a group's item list.
 const ITEMS_AT_FIRST: usize = 4;
 
-/// A group in the making. Its sequence is the ticket of everything in it.
+/// A journal group that is not yet submitted. Its sequence number is the ticket for all its items.
 pub(crate) struct Gather {
     pub(crate) sequence: u64,
     pub(crate) items: Vec<Item>,
-    /// Upper bound of the group's payload if nothing goes the direct way.
+    /// Upper bound on the payload size, assuming that nothing is written directly to a segment.
     pub(crate) bytes: usize,
-    /// Nothing more is added.
+    /// The group accepts no more items.
     pub(crate) closed: bool,
-    /// Written even if empty: it says that everything before it is durable.
+    /// Write the group even if it is empty, to record that all earlier groups are durable.
     pub(crate) marker: bool,
 }
 
@@ -26,7 +26,7 @@ pub(crate) enum Item {
     Run(PendingRun),
     /// An encoded entry.
     Entry(Vec<u8>),
-    /// A log's last bytes once more, encoded.
+    /// A log's last partial block that is journaled again, and its encoded entry.
     Repeated(PendingRun, Vec<u8>),
 }
 
@@ -44,21 +44,21 @@ impl PendingRun {
     }
 }
 
-/// Journal bytes of a run apart from its batches.
+/// Journal bytes that a run needs in addition to its batches.
 const RUN_OVERHEAD: usize = ENTRY_HEADER_BYTES + 56 + TABLE_ROW_BYTES;
 
-/// The groups not yet taken by the writer, in order.
+/// The queue of journal groups that the writer has not taken yet.
 #[derive(Default)]
 pub(crate) struct Gathers {
     waiting: VecDeque<Gather>,
     /// The sequence of the next group to be opened.
     pub(crate) next_sequence: u64,
-    /// Bytes in all of them.
+    /// Total bytes in all pending groups.
     pub(crate) bytes: usize,
 }
 
 impl Gathers {
-    /// The group that takes what comes now.
+    /// The group that accepts new items. Opens a new one if the last is closed or full.
     pub(crate) fn open(&mut self, group_bytes: usize) -> &mut Gather {
         let fits = self.waiting.back().is_some_and(|it| !it.closed && it.bytes < group_bytes);
         if !fits {
@@ -75,7 +75,8 @@ impl Gathers {
         self.waiting.back_mut().expect("one was just opened")
     }
 
-    /// Adds bytes of a log; `open_run` remembers where the log's last run is.
+    /// Adds a log's bytes, extending its last run if they are contiguous. `open_run` tracks that
+    /// run. Returns the group's sequence number.
     pub(crate) fn add_run(
         &mut self,
         group_bytes: usize,
@@ -105,7 +106,7 @@ impl Gathers {
         sequence
     }
 
-    /// Adds bytes of a log that older groups hold as well.
+    /// Adds bytes of a log that are also in older groups. Returns the group's sequence number.
     pub(crate) fn add_repeated(
         &mut self,
         group_bytes: usize,
@@ -131,8 +132,8 @@ impl Gathers {
         sequence
     }
 
-    /// Closes the open group if it holds anything: what comes now goes into a later one. Returns
-    /// the sequence of that later one.
+    /// Closes the open group unless it is empty. Returns the sequence number of the group that will
+    /// take the next item.
     pub(crate) fn cut(&mut self) -> u64 {
         if let Some(last) = self.waiting.back_mut() {
             if last.items.is_empty() && !last.marker && !last.closed {
@@ -143,14 +144,14 @@ impl Gathers {
         self.next_sequence
     }
 
-    /// Asks for a group even if nothing is to be said. Returns its sequence.
+    /// Requests a group even if there are no entries. Returns its sequence number.
     pub(crate) fn add_marker(&mut self, group_bytes: usize) -> u64 {
         let gather = self.open(group_bytes);
         gather.marker = true;
         gather.sequence
     }
 
-    /// The next group to write, if there is anything in it.
+    /// The next group to write, if it has items or is a marker.
     pub(crate) fn front(&self) -> Option<&Gather> {
         self.waiting.front().filter(|it| !it.items.is_empty() || it.marker)
     }

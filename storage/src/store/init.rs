@@ -1,4 +1,4 @@
-//! A journal's first day.
+//! Creates a new journal.
 
 use std::io;
 use std::ops::Range;
@@ -11,28 +11,28 @@ use crate::journal::superblock::{Anchor, RingState, Superblock};
 use crate::limits::{BLOCK_BYTES, RING_FILE_BYTES_MAX, RING_FILE_BYTES_MIN, SUPERBLOCK_COPIES};
 use crate::store::files::Paths;
 
-/// Ring files a journal starts with: two may be full while a third is written, and one is kept for
-/// the groups without which nothing could be released.
+/// Initial number of ring files. Two may be full while a third is written, and one is reserved for
+/// the groups that a checkpoint needs before it can release any.
 pub(crate) const SLOTS_AT_START: u32 = 4;
 
-/// Checks what cannot work.
+/// Validates the store's tuning parameters.
 pub(crate) fn check(config: &StoreConfig) -> Result<(), OpenError> {
     let tuning = &config.tuning;
     let size = tuning.ring_file_bytes;
     if !size.is_power_of_two() || !(RING_FILE_BYTES_MIN..=RING_FILE_BYTES_MAX).contains(&size) {
-        return Err(OpenError::Config("a ring file is a power of two from 16 KiB to 1 GiB"));
+        return Err(OpenError::Config("the ring file size must be a power of two from 16 KiB to 1 GiB"));
     }
     let group = 2 * tuning.group_bytes as u64 + u64::from(tuning.direct_bytes) + 4096;
     if group > size {
-        return Err(OpenError::Config("a ring file must hold a group twice over"));
+        return Err(OpenError::Config("a ring file must be large enough for two journal groups"));
     }
     if tuning.groups_in_flight == 0 || tuning.chunk_bytes < runtime::BLOCK_BYTES {
-        return Err(OpenError::Config("at least one group in flight, at least a block per chunk"));
+        return Err(OpenError::Config("groups_in_flight must be at least 1, and chunk_bytes at least one block"));
     }
     Ok(())
 }
 
-/// Makes a new journal: the ring's files, and last the superblock that makes it one.
+/// Creates a new journal: first the ring files, then the superblock, which makes it valid.
 pub(crate) async fn make(
     world: &World,
     config: &StoreConfig,
@@ -41,7 +41,7 @@ pub(crate) async fn make(
 ) -> Result<Superblock, OpenError> {
     let made = make_files(world, config, paths, directory).await;
     made.map_err(|error| OpenError::Io {
-        what: "make the journal in",
+        what: "create the journal in",
         path: paths.shard.clone(),
         error,
     })
@@ -68,10 +68,11 @@ async fn make_files(
     Ok(superblock)
 }
 
-/// How a ring file begins that holds nothing yet: one of zeros has lost what it held.
+/// The marker at the start of an unused ring file. A file that starts with zeros has lost its
+/// contents (`docs/format.md` 3.1).
 const UNUSED: &[u8] = b"CORELOGR";
 
-/// Writes that to the front of a file. It counts when the file is synced.
+/// Writes the unused marker to the start of a file. It is durable once the file is synced.
 pub(crate) async fn mark_unused(world: &World, file: &File) -> io::Result<()> {
     let chunk = world.chunk(BLOCK_BYTES as usize);
     chunk.push(UNUSED).map_err(io::Error::other)?;
@@ -79,7 +80,7 @@ pub(crate) async fn mark_unused(world: &World, file: &File) -> io::Result<()> {
     file.write_chunk(&chunk, 0..chunk.len(), 0).await
 }
 
-/// Makes a file of the ring that holds nothing yet; all but its name is durable when this returns.
+/// Creates an unused ring file. Its contents are durable on return, but its directory entry is not.
 pub(crate) async fn make_ring_file(
     world: &World,
     paths: &Paths,
@@ -91,7 +92,7 @@ pub(crate) async fn make_ring_file(
     finish_ring_file(file, u64::from(BLOCK_BYTES)..file_bytes).await
 }
 
-/// Makes a file of the ring.
+/// Creates and preallocates a ring file.
 pub(crate) async fn begin_ring_file(
     disk: &Disk,
     paths: &Paths,
@@ -104,14 +105,14 @@ pub(crate) async fn begin_ring_file(
     Ok(file)
 }
 
-/// Fills the rest of a ring's new file with zeros; all of it is durable when this returns.
+/// Zeroes the rest of a new ring file, syncs it and closes it.
 pub(crate) async fn finish_ring_file(file: File, rest: Range<u64>) -> io::Result<()> {
     file.zero(rest).await?;
     file.sync().await?;
     file.close().await
 }
 
-/// That of a journal without groups.
+/// The superblock of an empty journal.
 pub(crate) fn first_superblock(
     world: &World,
     config: &StoreConfig,
@@ -137,7 +138,7 @@ pub(crate) fn first_superblock(
     }
 }
 
-/// Makes a directory with a ring a journal.
+/// Writes the first superblock, which makes the journal valid.
 pub(crate) async fn write_first_superblock(
     disk: &Disk,
     paths: &Paths,

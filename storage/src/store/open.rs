@@ -1,4 +1,4 @@
-//! Opening a store: what the disk holds, what of it counts, and where writing goes on.
+//! Opens a store: reads the journal, recovers the logs and determines where writing resumes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,9 +32,9 @@ use crate::store::schedule::Schedule;
 use crate::store::stats::Counters;
 use crate::store::{Durability, Health, Inner, JournalState, Memory, Store, flush, init, writer};
 
-/// What replay leaves in memory stays there if it is less than one in so many bytes of the cache.
+/// Replayed data stays cached if it is less than 1/`REPLAYED_SHARE` of the cache size.
 const REPLAYED_SHARE: u64 = 16;
-/// Largest checkpoint that is read.
+/// Maximum size of a checkpoint file that is read.
 const CHECKPOINT_BYTES_MAX: usize = 1 << 30;
 
 fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
@@ -42,13 +42,13 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenEr
     move |error| OpenError::Io { what, path, error }
 }
 
-/// A journal as a start finds it: replayed, with nothing new said in it and no task that works on it.
+/// A journal that was replayed, before any new group is written or any task is started.
 pub(crate) struct Recovered {
     pub(crate) inner: Rc<Inner>,
     chain: Chain,
-    /// Files that were to go or to be shortened, among others.
+    /// The results of replay, including the files to delete or shorten.
     pub(crate) found: Outcome,
-    /// Something durable is lost.
+    /// Whether durable data was lost.
     damaged: bool,
 }
 
@@ -65,7 +65,7 @@ pub(crate) async fn open(
     let Recovered { inner, chain, found, damaged } = recovered;
     begin(&inner, &chain, &report).await?;
     if damaged {
-        // What is lost is said once: replay starts behind the damage from now on.
+        // Take a checkpoint past the damage, so that it is reported only once.
         let fenced = inner.flush_all().await;
         if fenced.is_err() {
             return Err(fence_error(&inner));
@@ -75,7 +75,7 @@ pub(crate) async fn open(
     }
     inner.finish_removals(found).await;
     inner.resume_deletions();
-    // Nobody needs as much again as the ring took.
+    // Free the memory that was used to read the ring.
     world.release_memory();
     if inner.memory.cached.get() > inner.config.cache_bytes / REPLAYED_SHARE {
         world.spawn(TaskClass::Background, inner.clone().let_go_of_replayed());
@@ -85,7 +85,7 @@ pub(crate) async fn open(
     Ok((Store(inner), report))
 }
 
-/// Finds out what a shard's journal holds, and which of it counts.
+/// Scans a shard's journal, determines the valid chain and replays it.
 pub(crate) async fn recover(
     world: &World,
     config: StoreConfig,
@@ -110,8 +110,8 @@ pub(crate) async fn recover(
         .iter()
         .any(|&(slot, at)| at == end_at && end_slot.is_none_or(|end_slot| end_slot == slot));
     if blind {
-        // Something durable may lie there: an end that cannot be seen is not an end.
-        return Err(OpenError::Journal("the device fails to read where the journal goes on"));
+        // The unreadable block may hold a durable group, so the end of the journal is unknown.
+        return Err(OpenError::Journal("the block at the end of the journal is unreadable"));
     }
     let inner = make_inner(world.clone(), config, paths, superblock, files);
     let mut replay = Replay::new(inner.clone(), chain, kept);
@@ -138,11 +138,11 @@ pub(crate) async fn recover(
 fn fence_error(inner: &Inner) -> OpenError {
     match inner.health.fence.borrow().clone() {
         Some(reason) => OpenError::Fenced(reason),
-        None => OpenError::Journal("the store ended while it was opened"),
+        None => OpenError::Journal("the store stopped while it was being opened"),
     }
 }
 
-/// The superblock and the checkpoint it names; a new journal if there is none.
+/// Loads the superblock and its checkpoint. Creates a new journal if none exists.
 async fn load_start(
     world: &World,
     config: &StoreConfig,
@@ -152,21 +152,21 @@ async fn load_start(
 ) -> Result<(Superblock, Option<Checkpoint>), OpenError> {
     let disk = world.disk();
     let path = paths.superblock();
-    if !disk.exists(&path).await.map_err(io_error("look for", &path))? {
-        // Those of a later set are all there before the manifest names it.
+    if !disk.exists(&path).await.map_err(io_error("check for", &path))? {
+        // All journals of a later set are created before the manifest refers to that set.
         let is_later = manifest.journal_set > 0;
-        let found = has_history(world, paths).await.map_err(io_error("look into", &paths.shard))?;
+        let found = has_history(world, paths).await.map_err(io_error("inspect", &paths.shard))?;
         if is_later || found {
             return Err(OpenError::Journal("the superblock is missing"));
         }
         report.fresh = true;
         return Ok((init::make(world, config, paths, manifest.directory).await?, None));
     }
-    // A run that was killed may have left names that no sync covered.
+    // A killed process may have left unsynced directory entries.
     for dir in [&paths.shard, paths.journals(), &paths.root] {
         disk.sync_dir(dir).await.map_err(io_error("sync", dir))?;
     }
-    // Nor may what it says be in a cache only: ring files that it lets go are written to from now on.
+    // Sync the superblock too, because the ring files that it releases are about to be overwritten.
     let options = OpenOptions { create: false, write: true, synchronous: false };
     let file = disk.open(&path, options).await.map_err(io_error("open", &path))?;
     file.sync().await.map_err(io_error("sync", &path))?;
@@ -204,7 +204,7 @@ async fn load_start(
     Err(OpenError::Journal("no copy of the checkpoint is intact"))
 }
 
-/// Whether a shard directory without superblock ever held a journal.
+/// Whether a shard directory that has no superblock was ever used as a journal.
 async fn has_history(world: &World, paths: &Paths) -> io::Result<bool> {
     let disk = world.disk();
     let names = match disk.list(&paths.shard).await {
@@ -220,8 +220,8 @@ async fn has_history(world: &World, paths: &Paths) -> io::Result<bool> {
             let file = disk.open(paths.shard.join(&name), OpenOptions::default()).await?;
             let first = file.read_at(0, BLOCK_BYTES as usize).await?;
             file.close().await?;
-            // A file that was ever used begins with a group. Anything else is what a power cut
-            // left of the zeros.
+            // A file that was ever used starts with a group. Anything else is left over from an
+            // interrupted creation.
             if first.starts_with(&crate::journal::group::MAGIC) {
                 return Ok(true);
             }
@@ -230,8 +230,8 @@ async fn has_history(world: &World, paths: &Paths) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Opens the ring's files, by slot. One that the superblock counts and that is not whole keeps the
-/// shard shut: it may have held the only groups there were, and nothing else would say so.
+/// Opens the ring files, indexed by slot. Fails if a file that the superblock counts is missing or
+/// short, because it may have held the only copy of some groups and nothing else would reveal that.
 async fn open_ring(
     world: &World,
     paths: &Paths,
@@ -246,12 +246,12 @@ async fn open_ring(
         let synchronous = !mutation::on(Bug::JournalNotSynced);
         let options = OpenOptions { create: false, write: true, synchronous };
         let file = disk.open(&path, options).await.map_err(io_error("open", &path))?;
-        let length = file.len().await.map_err(io_error("look at", &path))?;
+        let length = file.len().await.map_err(io_error("stat", &path))?;
         if length < file_bytes && slot < superblock.ring_files {
             return Err(OpenError::Ring { path, what: "shorter than it was", bytes: file_bytes });
         }
         if length < file_bytes {
-            // A crash while the ring grew: nothing was ever written here.
+            // The process crashed while growing the ring, so this file was never used.
             let zeroed = async {
                 file.allocate(file_bytes).await?;
                 file.zero(length / u64::from(BLOCK_BYTES) * u64::from(BLOCK_BYTES)..file_bytes)
@@ -260,9 +260,9 @@ async fn open_ring(
             };
             zeroed.await.map_err(io_error("repair", &path))?;
         } else {
-            // Direct writes of a process that was killed may still be on their way when it is gone
-            // and its lock with it. Allocating what is allocated changes nothing, but the kernel
-            // waits for them first; otherwise one could land on what is written from here on.
+            // Direct writes of a killed process may still be in flight after its lock is released.
+            // A redundant fallocate changes nothing but makes the kernel wait for them, so that
+            // they cannot overwrite new groups.
             file.allocate(length).await.map_err(io_error("settle", &path))?;
         }
         let at = slot as usize;
@@ -278,13 +278,15 @@ async fn open_ring(
         return Err(OpenError::Ring { path: paths.ring(slot), what: "missing", bytes: file_bytes });
     }
     if counted > 0 {
-        // What growth left behind a name that a power cut took was never used.
+        // Files after a gap come from ring growth that a power loss interrupted, and were never
+        // used.
         files.truncate(files.iter().take_while(|file| file.is_some()).count());
     }
     Ok(files)
 }
 
-/// Whether a ring file lost all that it held. Which groups that were, if any, nobody can tell.
+/// Reports ring files that were zeroed, and returns whether there are any. It is unknown which
+/// groups they held.
 fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bool {
     let superblock = inner.journal.superblock.borrow();
     let wiped = match superblock.ring_state {
@@ -298,13 +300,14 @@ fn note_wiped(inner: &Inner, scan: &RingScan, report: &mut RecoveryReport) -> bo
     }
     if wiped {
         let files = &scan.blank;
-        tracing::error!(?files, "a file of the journal is full of zeros: what it held is lost");
+        tracing::error!(?files, "a journal ring file is full of zeros; its contents are lost");
     }
     wiped
 }
 
-/// Has every ring file begin with a group or a mark, those in `blank` with a mark, and lets the superblock say so, and count
-/// files that growth made and did not come to count. Before anything is written to the ring.
+/// Writes the unused marker to the ring files in `blank`, and updates the superblock's ring state
+/// and file count, including files that growth created but did not count. Must run before any group
+/// is written.
 async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result<()> {
     let (counted, state) = {
         let superblock = inner.journal.superblock.borrow();
@@ -319,7 +322,8 @@ async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result
     }
     let turn = inner.journal.superblock_turn.acquire(1).await;
     if is_wiped && state != wanted {
-        // The marks will hide it from the next start, should this one be cut short.
+        // Record the damage first: if this start is interrupted, the markers would hide it from the
+        // next one.
         inner.rewrite_superblock(&turn, |next| next.ring_state = wanted).await?;
     }
     for (slot, file) in files.iter().enumerate() {
@@ -328,7 +332,8 @@ async fn settle_ring(inner: &Inner, blank: &[u32], is_wiped: bool) -> io::Result
         if is_blank {
             init::mark_unused(&inner.world, file).await?;
         }
-        // The names of those that are not counted are durable by now; whether they are whole only a sync tells.
+        // Uncounted files have durable directory entries by now, but their contents may not be
+        // synced.
         if is_blank || slot >= counted {
             file.sync().await?;
         }
@@ -419,7 +424,7 @@ fn make_inner(
     })
 }
 
-/// What the chain's end and gaps mean.
+/// Records the rules for the chain's ending and gaps in the recovery report.
 fn note_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
     report.void_groups = chain.void;
     report.damaged_blocks = scan.damaged.len() as u32;
@@ -447,7 +452,7 @@ fn note_ending(chain: &Chain, scan: &RingScan, report: &mut RecoveryReport) {
     }
 }
 
-/// Tells the ring which files hold what, and where to go on.
+/// Restores the ring's live generations and free slots, and sets the next write position.
 fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
     let ring = &mut *inner.journal.ring.borrow_mut();
     for found in &chain.groups {
@@ -463,7 +468,7 @@ fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
     }
     ring.next = chain.end;
     if damaged {
-        // Beyond everything that lies in the ring, so that nothing of it is ever taken for new.
+        // Continue beyond all existing groups, so that none of them can be mistaken for a new one.
         let sequences = scan.groups.iter().map(|found| found.header.sequence + 1);
         ring.next.sequence = sequences.max().unwrap_or(0).max(chain.end.sequence);
         let beyond = chain.highest.max(chain.durable).max(chain.end.position);
@@ -475,7 +480,7 @@ fn place_ring(inner: &Inner, chain: &Chain, scan: &RingScan, damaged: bool) {
         slots.filter(|slot| !used.contains(slot) && ring.files[*slot as usize].is_some()).collect();
 }
 
-/// Starts the tasks, and says in the journal that a new incarnation has begun.
+/// Starts the writer and the flusher, and writes the `Opened` entry of the new incarnation.
 async fn begin(inner: &Rc<Inner>, chain: &Chain, report: &RecoveryReport) -> Result<(), OpenError> {
     let next = inner.journal.ring.borrow().next;
     inner.journal.incarnation.set(chain.incarnation + 1);
@@ -494,11 +499,11 @@ async fn begin(inner: &Rc<Inner>, chain: &Chain, report: &RecoveryReport) -> Res
     .encode(&mut entry);
     let group_bytes = inner.config.tuning.group_bytes;
     let sequence = inner.journal.gathers.borrow_mut().add_entry(group_bytes, entry);
-    // The opening is durable before anything else is even gathered with it.
+    // The `Opened` entry must be durable before any other entry, so it gets its own group.
     inner.journal.gathers.borrow_mut().cut();
     inner.journal.wake_writer.notify_one();
     inner.durable(sequence).await.map_err(|_fenced| fence_error(inner))
 }
 
-/// Names by id of logs that replay made.
+/// Maps each log id to its checkpoint record's *as of* sequence number (`docs/format.md` 4.2).
 pub(crate) type AsOf = BTreeMap<u32, u64>;

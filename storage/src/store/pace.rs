@@ -1,9 +1,10 @@
-//! How the flusher's writes are spread over time.
+//! Paces the flusher's writes.
 //!
-//! A device that is given megabytes at once lets every small synchronous write behind them wait, and those are what clients
-//! wait for. So what the ring is to be rid of goes in small pieces, one after the other, over half the time in which the ring
-//! filled its last file. If that is too short for pauses, or somebody waits for the flusher, it takes the device as fast as it
-//! goes: then bytes matter, not tails.
+//! A multi-megabyte write delays the small synchronous journal writes behind it, which clients are
+//! waiting for. The flusher therefore writes in small sequential pieces, spread over half the time
+//! in which the ring filled its last file. If that is too short for pauses, or a task is waiting
+//! for the flusher, it writes at full speed, because throughput then matters more than tail
+//! latency.
 
 use std::cell::Cell;
 use std::io;
@@ -16,23 +17,25 @@ use runtime::{Chunk, File, Nanos};
 use crate::store::Inner;
 use crate::store::writer::unless_short;
 
-/// Larger ones keep others waiting.
+/// Size of one paced write. Larger ones would delay journal writes.
 const PIECE_BYTES: usize = 128 << 10;
-/// A ring file that fills in less time leaves none for pauses.
+/// Pacing is disabled if a ring file fills faster than this.
 const FILE_TAKES_MIN: Duration = Duration::from_millis(200);
-/// However slowly the ring fills, the flusher comes to an end; and whoever begins to wait for it waits so long at most.
+/// Maximum pause. It ensures progress when the ring fills slowly, and bounds the delay for a task
+/// that starts waiting for the flusher.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// How fast the flusher writes.
+/// The flusher's pacing state.
 pub(crate) struct Pace {
-    /// Of those who write in pieces, one at a time.
+    /// Allows one paced write at a time.
     turn: Semaphore,
-    /// After each whole piece. `None`: as fast as it goes.
+    /// The pause after each full piece. `None` disables pacing.
     pause: Cell<Option<Duration>>,
-    /// When the last pass began, and the newest generation of the ring then.
+    /// When the last pass started, and the newest ring generation at that time.
     began: Cell<Nanos>,
     newest: Cell<u64>,
-    /// How many generations it releases: as many may be filled before the next one must begin.
+    /// Number of generations that the pass releases. As many may fill up before the next pass must
+    /// start.
     releases: Cell<u64>,
 }
 
@@ -47,7 +50,7 @@ impl Pace {
         }
     }
 
-    /// A pass begins that releases so many files of the ring, while `newest` is being filled.
+    /// Starts a pass that releases `files` ring files, while generation `newest` is being written.
     fn begin(&self, now: Nanos, newest: u64, (files, file_bytes): (u64, u64)) {
         self.releases.set(files);
         let filled = newest.saturating_sub(self.newest.replace(newest)).max(1);
@@ -68,7 +71,7 @@ impl Inner {
         self.journal.pace.begin(self.world.now(), newest, (files, ring.file_bytes));
     }
 
-    /// How long to pause after each piece; `None` if there is no time for pieces.
+    /// The pause after each piece, or `None` if the flusher must write at full speed.
     fn pause(&self) -> Option<Duration> {
         let pause = self.journal.pace.pause.get()?;
         let newest = self.journal.ring.borrow().live.back().map_or(0, |it| it.number);
@@ -84,7 +87,7 @@ impl Inner {
         Some(pause)
     }
 
-    /// Writes part of a chunk to a segment, in pieces while there is time.
+    /// Writes part of a chunk to a segment, in paced pieces if pacing is enabled.
     pub(crate) async fn write_spread(
         &self,
         file: &File,
@@ -101,7 +104,7 @@ impl Inner {
             let end = range.end.min(at + PIECE_BYTES);
             let turn = self.journal.pace.turn.acquire(1).await;
             if self.pause().is_none() {
-                // There is no time any more, for nobody who waited.
+                // Pacing was disabled while this task waited for the lock.
                 continue;
             }
             unless_short(file.write_chunk(chunk, at..end, place).await)?;
@@ -129,7 +132,7 @@ mod tests {
     fn a_file_is_written_in_half_the_time_in_which_one_fills() {
         let pace = Pace::new(at(0));
         let a_file_takes = |pace: &Pace| {
-            let pause = pace.pause.get().expect("there is time");
+            let pause = pace.pause.get().expect("pacing is enabled");
             pause * (FILE / PIECE_BYTES as u64) as u32
         };
         pace.begin(at(1_000), 1, (1, FILE));

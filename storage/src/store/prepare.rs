@@ -1,4 +1,4 @@
-//! Files of segments and indexes: made, opened, and given room before bytes come.
+//! Creates, opens and preallocates segment and index files before they are written.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,16 +12,17 @@ use crate::log::Log;
 use crate::store::Inner;
 use crate::store::files::FileKey;
 
-/// A segment's file with room reserved in it, which counts once its name is durable.
+/// A segment file with preallocated space. The reservation takes effect once its directory entry is
+/// durable.
 pub(crate) struct Opened {
     pub(crate) file: Rc<File>,
     pub(crate) allocated: u64,
-    /// Directories to sync before the file is sure to be found again.
+    /// Directories that must be synced to make the file's entry durable.
     pub(crate) names: Vec<PathBuf>,
 }
 
 impl Inner {
-    /// The open file of a segment that exists.
+    /// Opens an existing segment file through the file cache.
     pub(crate) async fn segment_file(&self, log: &Log, base: i64) -> io::Result<Rc<File>> {
         let key = FileKey { log: log.id(), base, index: false };
         if let Some(file) = self.files.get(key) {
@@ -33,7 +34,8 @@ impl Inner {
         Ok(self.files.put(key, file))
     }
 
-    /// Makes a segment's file, its name durable, with room for at least `upto` bytes.
+    /// Creates a segment file with a durable directory entry, and preallocates at least `upto`
+    /// bytes.
     pub(crate) async fn prepare_segment(
         self: &Rc<Self>,
         log: &Log,
@@ -46,8 +48,9 @@ impl Inner {
         synced
     }
 
-    /// The same, but the name is not durable yet: whoever gets `Some` syncs the directories and
-    /// then calls [`Inner::reserved`]; until then nobody else reserves. `None`: there is room.
+    /// Like `prepare_segment`, but does not sync. On `Some`, the caller must sync the directories
+    /// and call [`StoreInner::finish_reservation`]; other reservations wait until then. `None`
+    /// means that enough space is already allocated.
     pub(crate) async fn reserve_segment(
         self: &Rc<Self>,
         log: &Log,
@@ -78,7 +81,7 @@ impl Inner {
         opened.map(Some)
     }
 
-    /// A reservation is durable, or failed.
+    /// Completes a reservation. `None` means that it failed.
     pub(crate) fn reserved(&self, log: &Log, base: i64, opened: Option<&Opened>) {
         log.with_part(base, |part| {
             part.preparing = false;
@@ -117,8 +120,8 @@ impl Inner {
         let allocated = if length >= upto {
             length
         } else {
-            // Ahead by half of what there is, within bounds: a slow log stays small, and thousands of
-            // logs hold a quarter more than their records on average.
+            // Preallocate half the current size, up to a limit. Slow logs stay small, and the
+            // average overhead is a quarter of the data.
             let ahead = if sealed { 0 } else { (upto / 2).min(self.config.tuning.allocate_bytes) };
             let wanted = (upto + ahead).next_multiple_of(u64::from(BLOCK_BYTES));
             file.allocate(wanted).await?;
@@ -127,8 +130,8 @@ impl Inner {
         Ok(Opened { file, allocated, names })
     }
 
-    /// Makes a partition's directory if need be; returns which directories are to be synced so that
-    /// it, and what is made in it, is found again.
+    /// Creates a partition's directory if needed. Returns the directories to sync so that it and
+    /// its new files are durable.
     async fn make_partition_dir(&self, log: &Log) -> io::Result<Vec<PathBuf>> {
         let topic = log.partition().topic;
         let dir = self.paths.partition(log.partition());
@@ -146,7 +149,7 @@ impl Inner {
         Ok(names)
     }
 
-    /// Prepares a segment for the direct way, in the background.
+    /// Prepares a segment for direct writes, in a separate task.
     pub(crate) fn prepare_soon(self: &Rc<Self>, log: &Log, base: i64, upto: u32) {
         let busy = log.with_part(base, |part| part.preparing || part.sealed) != Some(false);
         if busy || self.health.disk_full.get() {
@@ -168,7 +171,8 @@ impl Inner {
         });
     }
 
-    /// The open index file of a segment, and whether it was made: its name is not durable then.
+    /// Opens a segment's index file. The flag is true if it may have been created, so that its
+    /// directory must be synced.
     pub(crate) async fn index_file(
         &self,
         log: &Log,
@@ -184,9 +188,9 @@ impl Inner {
         Ok((self.files.put(key, file), made))
     }
 
-    /// Opens a file of a log to write to, and tells whether it may just have been made. One that
-    /// should be there and is not is made, too: its bytes are lost, and reads say so, but the other
-    /// logs of the shard go on.
+    /// Opens a log's file for writing, and returns whether it may have been created. A file that is
+    /// unexpectedly missing is recreated: reads report its data as lost, but the shard's other logs
+    /// keep working.
     async fn open_or_make(
         &self,
         log: &Log,
@@ -196,7 +200,7 @@ impl Inner {
         let options = OpenOptions { create, write: true, synchronous: false };
         match self.disk.open(&path, options).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !create && !log.is_going() => {
-                tracing::error!(path = %path.display(), "a file is missing and is recreated");
+                tracing::error!(path = %path.display(), "a segment or index file is missing; recreating it empty");
                 self.disk.create_dir_all(self.paths.partition(log.partition())).await?;
                 let options = OpenOptions { create: true, ..options };
                 Ok((self.disk.open(&path, options).await?, true))

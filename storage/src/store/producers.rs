@@ -1,10 +1,10 @@
-//! How many idempotent producers a store remembers, and for how long.
+//! Expiration and the shard-wide limit of producer state.
 
 use crate::log::Log;
 use crate::store::{Inner, Store};
 
 impl Store {
-    /// From now on a producer is forgotten when it was silent for `silent_ms`
+    /// Sets how long, in milliseconds, producer state is kept after the producer's last append
     /// (`producer.id.expiration.ms`).
     pub fn remember_producers_for(&self, silent_ms: i64) {
         self.0.producer_silence_max_ms.set(silent_ms);
@@ -12,8 +12,8 @@ impl Store {
 }
 
 impl Inner {
-    /// Logs have come to know `count` producers. Beyond the limit a tenth of all that the store knows
-    /// are forgotten, those that were silent longest, whichever logs they wrote to.
+    /// Accounts for `count` new producer states. Above the limit, evicts the least recently active
+    /// tenth across all logs.
     pub(crate) fn knows_more_producers(&self, count: usize) {
         self.producers.set(self.producers.get() + count);
         if self.producers.get() <= self.config.producers_max {
@@ -24,7 +24,8 @@ impl Inner {
         for log in logs.values().filter(|log| !log.is_going()) {
             log.with_state(|state| {
                 seen.extend(state.producers.iter().map(|(id, it)| {
-                    // One in a transaction goes last: its retry would be committed twice.
+                    // Evict producers with an open transaction last, because a retry would be
+                    // committed twice.
                     let seen_ms = state.transactions.open(id).map_or(it.seen_ms, |_| i64::MAX);
                     (seen_ms, log.id(), id)
                 }));
@@ -43,12 +44,12 @@ impl Inner {
         self.knows_fewer_producers(forgotten);
     }
 
-    /// `count` producers were forgotten, or their log is gone.
+    /// Accounts for `count` producer states that expired or whose log was removed.
     pub(crate) fn knows_fewer_producers(&self, count: usize) {
         self.producers.set(self.producers.get().saturating_sub(count));
     }
 
-    /// Forgets producers of a log that were silent for too long, unless their transaction is open.
+    /// Removes a log's expired producers, except those with an open transaction.
     pub(crate) fn forget_silent_producers(&self, log: &Log, now_ms: i64) {
         let before_ms = now_ms.saturating_sub(self.producer_silence_max_ms.get());
         let forgotten = log.with_state_mut(|state| {

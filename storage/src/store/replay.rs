@@ -1,4 +1,5 @@
-//! Replay: from the checkpoint along the chain, entry by entry (`docs/format.md` 4.3).
+//! Journal replay: applies the entries of the group chain on top of the checkpoint
+//! (`docs/format.md` 4.3).
 
 mod apply;
 mod finish;
@@ -36,30 +37,31 @@ pub(crate) struct Replay {
     inner: Rc<Inner>,
     chain: Chain,
     as_of: AsOf,
-    /// The ring file that replay is in: its slot and what it holds.
+    /// The slot and contents of the ring file that is being replayed.
     loaded: Option<(u32, ReadBlock)>,
-    /// Files that need not be read again.
+    /// Ring files that the scan left in memory.
     kept: KeptFiles,
     outcome: Outcome,
     holes: Holes,
-    /// How much of a segment a checkpoint said was flushed, before older groups raised it.
+    /// Each segment's flushed position as the checkpoint recorded it, before older groups raised
+    /// it.
     recorded: BTreeMap<(u32, i64), u32>,
 }
 
-/// What replay found besides the state.
+/// Results of replay other than the log state.
 #[derive(Default)]
 pub(crate) struct Outcome {
-    /// Something durable is lost.
+    /// Whether durable data was lost.
     pub(crate) damaged: bool,
     /// Ring files with groups that may not be synced yet.
     pub(crate) unsynced: Vec<u32>,
-    /// Segments below their log's start, or replaced, whose files go, or are gone.
+    /// Segments that are below the log start or were replaced. Their files may still need deleting.
     pub(crate) obsolete: Vec<(Log, Vec<SegmentName>)>,
-    /// Segments of which a truncation left less than their files may have.
+    /// Truncated segments whose files may still need shortening.
     pub(crate) shorter: Vec<(Log, SegmentState)>,
 }
 
-/// A group's entries are to be applied to a log from here on.
+/// The journal group that an entry belongs to.
 #[derive(Clone, Copy)]
 struct At {
     sequence: u64,
@@ -74,7 +76,7 @@ impl Replay {
         Self { inner, chain, as_of, loaded: None, kept, outcome, holes, recorded }
     }
 
-    /// Starts from the logs of a checkpoint.
+    /// Loads the logs of a checkpoint.
     pub(crate) fn take_checkpoint(&mut self, checkpoint: Option<Checkpoint>) {
         let Some(checkpoint) = checkpoint else { return };
         self.inner.next_log.set(checkpoint.next_log);
@@ -100,7 +102,8 @@ impl Replay {
         self.inner.by_id.borrow().get(&id).cloned()
     }
 
-    /// Applies the chain; returns it, cut where an extent does not hold.
+    /// Replays the chain. Returns it, truncated at the first non-durable group whose extents are
+    /// invalid.
     pub(crate) async fn run(
         mut self,
         report: &mut RecoveryReport,
@@ -134,7 +137,8 @@ impl Replay {
         Ok((self.chain, self.outcome))
     }
 
-    /// Ends the chain before group `at`: its extents are not on disk, so it was never durable.
+    /// Ends the chain before group `at`, whose extents are not on disk and which was therefore
+    /// never durable.
     fn cut(&mut self, at: usize, found: &Found) {
         self.chain.void += (self.chain.groups.len() - at) as u32;
         self.chain.groups.truncate(at);
@@ -148,7 +152,8 @@ impl Replay {
         self.chain.gaps.retain(|gap| gap.after < remaining);
     }
 
-    /// A group's payload. Ring files are in memory one at a time, but for those that were kept.
+    /// Reads a group's payload. Apart from the cached files, only one ring file is in memory at a
+    /// time.
     async fn payload(&mut self, found: &Found) -> Result<ReadBlock, OpenError> {
         let payload_bytes = found.header.payload_bytes as usize;
         if self.loaded.as_ref().is_none_or(|(slot, _)| *slot != found.slot) {
@@ -156,13 +161,13 @@ impl Replay {
                 let ring = self.inner.journal.ring.borrow();
                 (ring.files.get(found.slot as usize).cloned().flatten(), ring.file_bytes)
             };
-            let file = file.ok_or(OpenError::Journal("a ring file is gone"))?;
+            let file = file.ok_or(OpenError::Journal("a ring file is missing"))?;
             let bytes = match self.kept.remove(&found.slot) {
                 Some(kept) => Ok(kept),
                 None => file.read_at(0, file_bytes as usize).await,
             };
             let Ok(bytes) = bytes else {
-                // Some of it cannot be read: take this group alone.
+                // Part of the file is unreadable, so read only this group.
                 let path = self.inner.paths.ring(found.slot);
                 let size = GROUP_HEADER_BYTES + payload_bytes;
                 let group = file.read_at(u64::from(found.at), size).await;
@@ -175,16 +180,16 @@ impl Replay {
             Some((_, bytes)) => {
                 within(bytes, found.at as usize + GROUP_HEADER_BYTES, payload_bytes)
             }
-            None => Err(OpenError::Journal("a ring file is gone")),
+            None => Err(OpenError::Journal("a ring file is missing")),
         }
     }
 
-    /// Whether the segments hold what a group says they do.
+    /// Whether the segment files contain the group's extents with matching checksums.
     async fn extents_hold(&self, found: &Found, payload: &[u8]) -> Result<bool, OpenError> {
         let front = found.header.previous_count as usize * crate::limits::TABLE_ROW_BYTES;
         for entry in Entries::new(payload.get(front..).unwrap_or(&[])) {
             let Ok(Entry::Extent { run, write_start, end, crc, .. }) = entry else { continue };
-            // A log may be made and written to in one group.
+            // A log may be created and written to in the same group.
             let made = || created_in(payload.get(front..).unwrap_or(&[]), run.log);
             let partition = self.log(run.log).map(|log| log.partition()).or_else(made);
             let Some(partition) = partition else { continue };
@@ -201,7 +206,7 @@ impl Replay {
                 Err(_) => false,
             };
             if holds {
-                // It may have been read from a cache that a power cut empties.
+                // The data may have come from a volatile cache, so sync it.
                 let synced = file.sync().await;
                 synced.map_err(|error| OpenError::Io {
                     what: "sync",
@@ -217,7 +222,8 @@ impl Replay {
         Ok(true)
     }
 
-    /// After a gap, the table of the previous group tells whom the last lost group hit.
+    /// After a gap, quarantines the offsets of the last lost group, which the next group's table
+    /// lists.
     fn name_lost(&mut self, found: &Found, payload: &[u8], report: &mut RecoveryReport) {
         self.outcome.damaged = true;
         let mut table = Decoder(payload);
@@ -241,7 +247,7 @@ impl Replay {
         report.lost.push(DamagedRange { partition: log.partition(), first, next });
     }
 
-    /// Applies a group; returns whether it holds the mark of a clean stop.
+    /// Applies a group's entries. Returns whether it contains a clean shutdown marker.
     fn apply_group(
         &mut self,
         found: &Found,
@@ -258,8 +264,8 @@ impl Replay {
         let mut rows = Vec::new();
         for entry in Entries::new(payload.get(front..).unwrap_or(&[])) {
             let entry = entry.map_err(|error| match error {
-                EntryError::UnknownKind(_) => OpenError::Journal("an entry of a newer format"),
-                EntryError::Short => OpenError::Journal("a group's entries are cut off"),
+                EntryError::UnknownKind(_) => OpenError::Journal("an entry has a newer format"),
+                EntryError::Short => OpenError::Journal("a group's entries are truncated"),
             })?;
             if let Entry::Bytes { run, .. } | Entry::Extent { run, .. } = &entry {
                 let row = TableRow { log: run.log, first: run.first, next: run.next };
@@ -277,11 +283,11 @@ impl Replay {
 
 fn within(bytes: &ReadBlock, start: usize, count: usize) -> Result<ReadBlock, OpenError> {
     let holds = bytes.len().checked_sub(start).is_some_and(|left| left >= count);
-    let beyond = OpenError::Journal("a group lies beyond its file");
+    let beyond = OpenError::Journal("a group extends past the end of its ring file");
     if holds { Ok(bytes.slice(start..start + count)) } else { Err(beyond) }
 }
 
-/// The partition that a log was made for in this very group.
+/// The partition of log `id`, if its `Create` entry is among `entries`.
 fn created_in(entries: &[u8], id: u32) -> Option<TopicPartition> {
     Entries::new(entries).find_map(|entry| match entry {
         Ok(Entry::Create { log, topic, partition, .. }) if log == id => {

@@ -1,12 +1,12 @@
-//! What a start found.
+//! The report of a store's recovery.
 
 use std::fmt;
 
 use protocol::ids::TopicPartition;
 
-/// The rules of `docs/format.md` 6.
+/// The recovery rules of `docs/format.md` 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "docs/format.md 6 has the table")]
+#[expect(missing_docs, reason = "the rules are described in docs/format.md 7")]
 pub enum Rule {
     R1,
     R2,
@@ -29,7 +29,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// All of them, in order.
+    /// All rules, in order.
     pub const ALL: [Self; 18] = [
         Self::R1,
         Self::R2,
@@ -52,43 +52,44 @@ impl Rule {
     ];
 }
 
-/// Offsets of a partition that are lost.
+/// A range of lost offsets in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DamagedRange {
-    /// Whose.
+    /// The affected partition.
     pub partition: TopicPartition,
-    /// From this offset.
+    /// The first lost offset.
     pub first: i64,
-    /// Up to this one, exclusive.
+    /// The offset after the last lost one.
     pub next: i64,
 }
 
-/// What a start found and did.
+/// What recovery found and did when a store was opened.
 #[derive(Debug, Clone, Default)]
 pub struct RecoveryReport {
-    /// The journal was empty: a new one was made.
+    /// No journal existed, and a new one was created.
     pub fresh: bool,
-    /// The last run ended by [`crate::Store::close`].
+    /// The previous run ended with [`crate::Store::close`].
     pub clean: bool,
-    /// This run's number.
+    /// The journal incarnation of this run, starting at 1.
     pub incarnation: u32,
-    /// Groups replayed.
+    /// Number of journal groups replayed.
     pub groups: u64,
-    /// Logs there are.
+    /// Number of logs after recovery.
     pub logs: u64,
-    /// Groups beyond the end that were whole and void: their predecessor never was durable.
+    /// Number of intact groups beyond the end of the journal. They were discarded because an
+    /// earlier group was never durable.
     pub void_groups: u32,
-    /// Ring blocks that a group claims and that do not hold.
+    /// Number of ring blocks with a group header that failed validation.
     pub damaged_blocks: u32,
-    /// Offsets that are lost although they were durable.
+    /// Offset ranges that were durable but are lost.
     pub lost: Vec<DamagedRange>,
-    /// Groups that were lost although they were durable; which logs they hit may be unknown.
+    /// Number of durable groups that were lost, if any. The affected logs may be unknown.
     pub lost_groups: Option<u64>,
     /// How often each rule was applied, in the order of [`Rule::ALL`].
     pub rules: [u32; Rule::ALL.len()],
-    /// Bytes of ring files looked at.
+    /// Bytes of ring files scanned.
     pub scanned_bytes: u64,
-    /// Milliseconds it took.
+    /// Duration of the recovery in milliseconds.
     pub took_ms: u64,
 }
 
@@ -102,7 +103,7 @@ impl RecoveryReport {
         self.rules[rule as usize]
     }
 
-    /// The rules as bits, the lowest for R1.
+    /// A bit mask of the applied rules, with R1 as the lowest bit.
     pub(crate) fn rule_bits(&self) -> u32 {
         let bit = |(at, count): (usize, &u32)| u32::from(*count > 0) << at;
         self.rules.iter().enumerate().map(bit).sum()
@@ -118,7 +119,7 @@ impl fmt::Display for RecoveryReport {
         };
         write!(
             f,
-            "{how}, run {}: {} logs, {} groups replayed, {} void, {} lost ranges, {} ms",
+            "{how}, run {}: {} logs, {} groups replayed, {} discarded, {} lost ranges, {} ms",
             self.incarnation,
             self.logs,
             self.groups,

@@ -1,5 +1,5 @@
-//! Another number of shards: every log goes into a new journal, and one write of the manifest has the
-//! new journals count instead of those before (`docs/format.md` 1.1).
+//! Changes the shard count. Every log moves to a new journal, and a single manifest write switches
+//! from the old journal set to the new one (`docs/format.md` 1.1).
 
 mod journal;
 
@@ -24,32 +24,35 @@ use crate::store::round::Depth;
 use crate::store::writer::all;
 use crate::store::{Inner, init};
 
-/// What [`DataDir::set_shards`] did.
+/// The result of [`DataDir::set_shards`].
 #[derive(Debug)]
 pub struct Resharded {
-    /// What was found in each of the journals before, by shard.
+    /// The recovery report of each old journal, by shard.
     pub reports: Vec<RecoveryReport>,
-    /// Partitions whose logs were in a journal that lost groups: any of them may lack records.
+    /// Partitions whose old journal lost groups. Any of them may be missing records.
     pub doubtful: Vec<TopicPartition>,
-    /// Logs there are.
+    /// Number of live logs.
     pub logs: usize,
-    /// Milliseconds it took.
+    /// Duration of the change in milliseconds.
     pub took_ms: u64,
 }
 
-/// The journals before, recovered, and in which of them a log is.
+/// The recovered old journals, and a log with the index of its old journal.
 type Before = [Rc<Inner>];
 type Owned = (usize, Log);
 
 impl DataDir {
-    /// Gives the directory `shards` journals, each log the one that `place` names. For the time before
-    /// any store is open; `config` is that of the new shards, whichever of them it names.
+    /// Changes the directory to `shards` journals and assigns each log to the shard that
+    /// `shard_for` returns. Call it before any store is opened. `config` applies to all new shards;
+    /// its shard id is ignored.
     ///
-    /// It reads the journals and writes what no segment has of them. If it fails or is cut short, the directory is as it was, and
-    /// opens with any number of shards. The journals before stay until [`DataDir::remove_old_journals`] or the next start.
+    /// It recovers the old journals and copies their unflushed data. If it fails or is interrupted,
+    /// the directory keeps its old journals and can be opened with any shard count. The old
+    /// journals remain until [`DataDir::remove_old_journals`] or the next start.
     ///
     /// # Errors
-    /// A journal cannot be recovered, or the disk failed or is full.
+    /// Fails if a journal cannot be recovered, the shard count or an assignment is invalid, or the
+    /// disk fails or is full.
     pub async fn set_shards(
         &mut self,
         world: &World,
@@ -98,7 +101,7 @@ impl DataDir {
             journal::make(world, config, &next, logs, rules)
         });
         let made = make_set(world, &new, journals).await;
-        made.map_err(|error| OpenError::Io { what: "make journals in", path: new, error })?;
+        made.map_err(|error| OpenError::Io { what: "create journals in", path: new, error })?;
         next.write(&world.disk(), &self.dir).await?;
         self.manifest = next;
         let took_ms = world.now().since(started).as_millis() as u64;
@@ -106,7 +109,7 @@ impl DataDir {
     }
 }
 
-/// Makes all journals of a set, side by side; durable when it returns.
+/// Creates all journals of a set concurrently, and makes them durable.
 async fn make_set(
     world: &World,
     set: &Path,
@@ -115,7 +118,7 @@ async fn make_set(
     all(journals).await?;
     let disk = world.disk();
     disk.sync_dir(set).await?;
-    // Its name, before the manifest names it.
+    // The set's directory entry must be durable before the manifest refers to it.
     disk.sync_dir(set.parent().unwrap_or(set)).await
 }
 
@@ -125,8 +128,8 @@ fn ids(shards: u32) -> Result<impl Iterator<Item = ShardId>, OpenError> {
     Ok((0..shards).map(ShardId))
 }
 
-/// Recovers a journal that is to be given up. It stays as it is: a start that is cut short finds the same
-/// once more.
+/// Recovers an old journal without adding groups to it, so that an interrupted change can be
+/// repeated.
 async fn take_stock(
     world: &World,
     config: StoreConfig,
@@ -140,12 +143,12 @@ async fn take_stock(
     inner.finish_removals(found).await;
     report.took_ms = world.now().since(started).as_millis() as u64;
     if !report.lost.is_empty() || report.lost_groups.is_some() {
-        tracing::error!(shard = shard.0, "a journal of the shards before has losses: {report}");
+        tracing::error!(shard = shard.0, "a journal from the previous shard count has lost data: {report}");
     }
     Ok((inner, report))
 }
 
-/// The logs to take over, one for each partition.
+/// The logs to move, one per partition.
 fn logs_of(before: &Before) -> BTreeMap<TopicPartition, Owned> {
     let mut logs = BTreeMap::new();
     for (home, inner) in before.iter().enumerate() {
@@ -157,9 +160,9 @@ fn logs_of(before: &Before) -> BTreeMap<TopicPartition, Owned> {
                 Entry::Occupied(mut taken) => {
                     let (_, other) = taken.get();
                     if !log.is_going() && !other.is_going() {
-                        tracing::error!(partition = %log.partition(), "two journals have its log");
+                        tracing::error!(partition = %log.partition(), "two journals have a live log for this partition; keeping the one with the newer epoch");
                     }
-                    // The files are those of the log that lives, or was made last.
+                    // The files belong to the live log, or else to the one with the newest epoch.
                     let rank = |log: &Log| (!log.is_going(), log.with_state(|state| state.epoch));
                     if rank(log) >= rank(other) {
                         taken.insert((home, log.clone()));
@@ -171,8 +174,8 @@ fn logs_of(before: &Before) -> BTreeMap<TopicPartition, Owned> {
     logs
 }
 
-/// Writes to segments what is too much for the first groups of a journal, or is not in memory in one
-/// piece: some of it is in the segment already.
+/// Flushes the logs whose unflushed data is too large for the new journal's first groups, or is not
+/// contiguous in memory because part of it is already in the segment.
 async fn flush_large(
     before: &Before,
     shares: &[Vec<Owned>],
@@ -180,7 +183,7 @@ async fn flush_large(
 ) -> io::Result<()> {
     let mut large: Vec<Vec<Log>> = vec![Vec::new(); before.len()];
     for share in shares {
-        // A ring of as many files as may be would have room for several times as much.
+        // Use at most a quarter of the largest possible ring.
         let ring_bytes = config.tuning.ring_file_bytes * u64::from(RING_SLOTS_MAX);
         let mut room = config.journal_bytes.min(ring_bytes / 4);
         for (home, log) in share {

@@ -1,4 +1,5 @@
-//! The ring of files: which generation lies where, and where the next group goes.
+//! The journal's ring of files: maps generations to slots and places new groups (`docs/format.md`
+//! 3.1).
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -9,21 +10,21 @@ use crate::journal::group::TableRow;
 use crate::journal::superblock::Anchor;
 use crate::limits::BLOCK_BYTES;
 
-/// Files that a ring has in any case, if it may.
+/// The ring always grows to this many files, if its size limit allows.
 const SMALL_SLOTS: usize = 8;
-/// Bytes of the ring for each log that has something in it.
+/// Target number of ring bytes for each dirty log.
 const LAP_BYTES: u64 = 512 << 10;
 
-/// A generation whose groups may still be needed.
+/// A ring generation whose groups may still be needed for replay.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Generation {
     pub(crate) number: u64,
     pub(crate) slot: u32,
-    /// Its first group.
+    /// The generation's first group.
     pub(crate) first: Anchor,
 }
 
-/// Where a group goes.
+/// The location assigned to a journal group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Spot {
     pub(crate) slot: u32,
@@ -33,29 +34,29 @@ pub(crate) struct Spot {
 
 pub(crate) struct Ring {
     pub(crate) file_bytes: u64,
-    /// By slot; `None` for a slot that cannot be used.
+    /// Ring files by slot. `None` for a slot that cannot be used.
     pub(crate) files: Vec<Option<Rc<File>>>,
-    /// Slots that can.
+    /// Number of usable slots.
     pub(crate) usable: usize,
-    /// Slots that hold nothing needed, the one freed longest ago first.
+    /// Free slots, least recently freed first.
     pub(crate) free: VecDeque<u32>,
-    /// Oldest first; the last one is being written.
+    /// Live generations, oldest first. The last one is being written.
     pub(crate) live: VecDeque<Generation>,
-    /// What the next group carries on from.
+    /// Position, sequence and previous hash for the next group.
     pub(crate) next: Anchor,
-    /// The runs of the newest group.
+    /// The table rows for the most recent group's runs.
     pub(crate) rows: Vec<TableRow>,
     pub(crate) slots_wanted: usize,
 }
 
 impl Ring {
-    /// Files there are.
+    /// Number of usable ring files.
     pub(crate) fn slots(&self) -> usize {
         self.usable
     }
 
-    /// Places a group of that many blocks, or `None` if a file must be released first. The last
-    /// free file is kept for groups without which nothing could be released (`reserve`).
+    /// Assigns a location to a group of `blocks` blocks. Returns `None` if a file must be released
+    /// first. Only groups that a checkpoint is waiting for (`reserve`) may use the last free file.
     pub(crate) fn place(&mut self, blocks: u32, reserve: bool) -> Option<Spot> {
         let group_bytes = u64::from(blocks) * u64::from(BLOCK_BYTES);
         let at = self.next.position % self.file_bytes;
@@ -72,23 +73,23 @@ impl Ring {
         }
         let slot = self.free.pop_front()?;
         let position = number * self.file_bytes;
-        debug_assert!(position >= self.next.position, "the journal goes back");
-        debug_assert!(self.live.iter().all(|it| it.slot != slot), "ring file {slot} is needed");
+        debug_assert!(position >= self.next.position, "the journal position must not decrease");
+        debug_assert!(self.live.iter().all(|it| it.slot != slot), "ring file {slot} is still live");
         self.next.position = position;
         self.live.push_back(Generation { number, slot, first: self.next });
         Some(Spot { slot, position, generation: number })
     }
 
-    /// Notes what the group that was just placed looks like.
+    /// Advances past the group that was just placed, recording its hash and table rows.
     pub(crate) fn advance(&mut self, end: u64, hash: u64, rows: Vec<TableRow>) {
         debug_assert!(end > self.next.position, "a group without blocks");
         let generation = self.live.back().map(|it| it.number);
-        debug_assert_eq!(Some((end - 1) / self.file_bytes), generation, "a group leaves its file");
+        debug_assert_eq!(Some((end - 1) / self.file_bytes), generation, "a group crosses a file boundary");
         self.next = Anchor { position: end, sequence: self.next.sequence + 1, prev_hash: hash };
         self.rows = rows;
     }
 
-    /// Bytes of all files.
+    /// Total size of all ring files.
     pub(crate) fn bytes(&self) -> u64 {
         self.slots() as u64 * self.file_bytes
     }
@@ -99,14 +100,15 @@ impl Ring {
         below.count() as u64 * self.file_bytes
     }
 
-    /// Whether old files should be released now: while there are still enough free ones to go on
-    /// with until it is done.
+    /// Whether old files should be released now, while enough free ones remain to keep writing
+    /// during the flush.
     pub(crate) fn wants_release(&self) -> bool {
         let slots = self.slots();
         self.live.len() >= (slots * 3 / 4).min(slots.saturating_sub(4)).max(slots / 2).max(2)
     }
 
-    /// Which generation to release up to: half of the ring stays, at least the newest.
+    /// The oldest generation to keep in a release. Half of the ring stays live (a quarter if it is
+    /// small), and always the newest generation.
     pub(crate) fn cut(&self) -> Option<Generation> {
         let slots = self.slots();
         let keep = if slots > SMALL_SLOTS { slots / 2 } else { (slots / 4).max(1) };
@@ -117,18 +119,18 @@ impl Ring {
     /// Releases the files of generations below `number`.
     pub(crate) fn release(&mut self, number: u64) {
         while self.live.front().is_some_and(|it| it.number < number) {
-            let freed = self.live.pop_front().expect("one was just looked at");
+            let freed = self.live.pop_front().expect("the front was just checked");
             self.free.push_back(freed.slot);
         }
     }
 
-    /// Whether the ring should and may grow, with so many logs that share it.
+    /// Whether the ring should grow now, given `busy` dirty logs.
     pub(crate) fn wants_growth(&self, busy: usize) -> bool {
         self.may_grow(busy) && self.free.len() < self.slots() / 2
     }
 
-    /// Whether it is still smaller than so many logs are worth: the more of them there are, the
-    /// longer a lap must be for each to gather enough for a write of its own.
+    /// Whether the ring is below its target size for `busy` dirty logs. With more logs, a lap must
+    /// be longer for each to accumulate enough data for an efficient segment write.
     pub(crate) fn may_grow(&self, busy: usize) -> bool {
         let small = self.slots() < SMALL_SLOTS || self.bytes() < busy as u64 * LAP_BYTES;
         small && self.slots() < self.slots_wanted

@@ -1,5 +1,5 @@
-//! One round of the flusher: what many logs owe to their segments is written side by side, and then
-//! made durable with one round of syncs, for a device takes as long to flush once as a hundred times.
+//! One flush round. The unflushed data of many logs is written concurrently and then synced
+//! together, because a device takes about as long for a hundred concurrent flushes as for one.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,29 +22,29 @@ use crate::store::prepare::Opened;
 use crate::store::stats::add;
 use crate::store::writer::{all, unless_short};
 
-/// Logs written side by side.
+/// Number of segments written concurrently.
 const WRITE_WIDTH: usize = 32;
-/// Bytes of one segment in one round: the others shall not wait long for their turn.
+/// Maximum bytes per segment and round, so that other logs are not delayed for long.
 pub(crate) const ROUND_BYTES: u32 = 16 << 20;
-/// Smaller pieces are put together in one before they are written.
+/// Pieces below this average size are coalesced before they are written.
 const PIECE_BYTES_SMALL: usize = 64 << 10;
-/// Memory into which small pieces are put together.
+/// Size of the buffer into which small pieces are coalesced.
 const GATHER_BYTES: usize = 512 << 10;
 
-/// Which bytes of a log must go.
+/// How much of a log a flush must write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Depth {
-    /// Whole blocks that groups carry.
+    /// Only whole blocks that are already journaled.
     Blocks,
-    /// And the last block, padded, if the ring carries its first byte below this generation.
+    /// Also the padded last block, if its first byte is in a ring generation below this one.
     Below(u64),
-    /// And the last block.
+    /// Everything, including the padded last block.
     Everything,
 }
 
 impl Part {
-    /// How far the segment must be written: the ring wants to be rid of what it carries, and of no more. What
-    /// it will carry, or the segment straight away, is on its way already.
+    /// The position up to which the segment must be written. Releasing ring files requires only the
+    /// journaled bytes; the journal writer is already handling the rest.
     fn carried(&self, depth: Depth) -> u32 {
         match depth {
             Depth::Below(_) => self.append_at.min(round_up(self.placed)),
@@ -53,33 +53,33 @@ impl Part {
     }
 }
 
-/// What was written of a segment, and is not synced yet.
+/// A segment write of the current round that is not synced yet.
 struct Written {
     log: Log,
     base: i64,
-    /// Everything below is to be flushed when the round is over.
+    /// All bytes below this position are flushed when the round ends.
     target: u32,
     range: Option<Range<u32>>,
-    /// Number and entries of each index page.
+    /// The page number and entry count of each index page written.
     pages: Vec<(u32, usize)>,
     opened: Option<Opened>,
 }
 
-/// What a round has done so far.
+/// The accumulated state of a flush round.
 #[derive(Default)]
 struct Round {
     written: Vec<Written>,
     files: Vec<Rc<File>>,
-    /// Directories with new names.
+    /// Directories with new entries, which must be synced.
     dirs: BTreeSet<PathBuf>,
     failure: Option<io::Error>,
 }
 
 impl Inner {
-    /// Writes what logs have in memory to their segments, as deep as asked, and syncs it.
+    /// Writes the logs' unflushed data to their segments as `depth` specifies, and syncs it.
     ///
     /// # Errors
-    /// The first one; what could be written and synced nevertheless counts.
+    /// Returns the first error. Segments that were written and synced still count as flushed.
     pub(crate) async fn flush_logs(self: &Rc<Self>, logs: &[Log], depth: Depth) -> io::Result<()> {
         let mut held = Vec::with_capacity(logs.len());
         let mut shares = Vec::new();
@@ -117,7 +117,7 @@ impl Inner {
         round.failure.map_or(Ok(()), Err)
     }
 
-    /// Makes the directories of logs that have none, all with one call.
+    /// Creates all missing partition directories with one blocking call.
     async fn make_dirs(&self, logs: &[Log]) -> io::Result<()> {
         let fresh: Vec<&Log> =
             logs.iter().filter(|log| !log.is_going() && log.wants_dir()).collect();
@@ -132,7 +132,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Writes what a segment is owed; it is synced with the others of the round.
+    /// Writes a segment's unflushed data and index pages. They are synced at the end of the round.
     async fn write_share(
         self: &Rc<Self>,
         log: &Log,
@@ -233,7 +233,7 @@ impl Inner {
         for (page, _) in &pages {
             chunk
                 .push(&page.encode())
-                .map_err(|_full| io::Error::other("pages fit their chunk"))?;
+                .map_err(|_full| io::Error::other("index pages exceed their buffer"))?;
         }
         let (file, made) = self.index_file(log, *base, first == 0).await?;
         if made {
@@ -247,8 +247,8 @@ impl Inner {
         Ok(())
     }
 
-    /// The round is over for a segment. What is not durable is still to be written: a full disk may
-    /// heal, everything else fences.
+    /// Completes a segment's write. If it is not durable, its bytes become unsubmitted again: a
+    /// full disk is retried, and any other error fences the store.
     fn share_landed(&self, written: &Written, durable: bool) {
         let Written { log, base, range, opened, .. } = written;
         if let Some(opened) = opened {
@@ -263,8 +263,8 @@ impl Inner {
         }
     }
 
-    /// Waits for direct writes of older bytes, which may still be on their way; then the pages that
-    /// cover them count as well.
+    /// Waits for direct writes of earlier bytes that may still be in flight, and then marks the
+    /// index pages that cover them as written.
     async fn await_older(&self, written: &Written) -> io::Result<()> {
         let Written { log, base, target, pages, .. } = written;
         loop {
@@ -284,7 +284,7 @@ impl Inner {
         Ok(())
     }
 
-    /// Writes pieces of memory to a segment, side by side; many small ones as few large ones.
+    /// Writes pieces to a segment concurrently, coalescing them if they are small.
     async fn write_pieces(&self, file: &File, pieces: &[Piece], depth: Depth) -> io::Result<()> {
         let bytes: usize = pieces.iter().map(|piece| piece.range.len()).sum();
         add(&self.counters.segment_bytes, bytes as u64);
@@ -298,7 +298,8 @@ impl Inner {
         all(writes).await
     }
 
-    /// Nobody waits for what the ring is to be rid of, and everybody for the rest.
+    /// Writes one range. A flush that releases ring files is paced; all others have waiters and run
+    /// at full speed.
     async fn write_part(
         &self,
         file: &File,
@@ -326,7 +327,7 @@ impl Inner {
                 writes.push((self.world.chunk(room), piece.position.into()));
             }
             let last = writes.last().map(|(chunk, _)| chunk.push(bytes));
-            last.and_then(Result::ok).ok_or_else(|| io::Error::other("a piece fits its chunk"))?;
+            last.and_then(Result::ok).ok_or_else(|| io::Error::other("a piece exceeds its write buffer"))?;
             left -= bytes.len();
         }
         let writes = writes.iter().map(|(chunk, position)| async move {
@@ -336,8 +337,9 @@ impl Inner {
     }
 }
 
-/// The page after `pages_before` others, which take the first `skip` of the pending regions: those
-/// whose bytes end at or below `target`. `None` if they are not worth a page yet.
+/// Builds the next index page from the pending regions that end at or below `target`. The first
+/// `skip` regions are already in `pages_before` earlier pages. Returns `None` if there are too few
+/// for a page.
 fn next_page(
     log: &Log,
     base: i64,

@@ -1,4 +1,4 @@
-//! Checkpoints and superblocks: what lets ring files go.
+//! Writes checkpoints and superblocks, which allow ring files to be released.
 
 use std::io;
 use std::rc::Rc;
@@ -14,20 +14,20 @@ use crate::store::Inner;
 use crate::store::files::Paths;
 use crate::store::stats::add;
 
-/// Logs recorded between two turns.
+/// Number of logs to encode between yields.
 const RECORDS_PER_TURN: usize = 128;
 
 impl Inner {
-    /// Records every log, and lets replay start at `anchor`: everything the journal holds before
-    /// it is in segments, synced.
+    /// Writes a checkpoint of all logs and moves the replay start to `anchor`. All journal data
+    /// before `anchor` must already be synced to segments.
     pub(crate) async fn checkpoint(self: &Rc<Self>, anchor: Anchor) -> io::Result<()> {
         let mut writer = Writer::default();
-        // Ids from here on are in the journal only.
+        // Logs with this id or a later one are only in the journal.
         let next_log = self.next_log.get();
         let logs: Vec<Log> = self.by_id.borrow().values().cloned().collect();
         let mut as_of = self.journal.gathers.borrow_mut().cut();
         for some in logs.chunks(RECORDS_PER_TURN) {
-            // What these logs said so far is in the record; what they say next is not.
+            // Close the open group, so that the record reflects exactly the groups below `as_of`.
             as_of = self.journal.gathers.borrow_mut().cut();
             for log in some {
                 log.with_state(|state| writer.add(state, as_of));
@@ -41,8 +41,8 @@ impl Inner {
         let file = writer.finish(&journal, number, next_log);
         add(&self.counters.checkpoint_bytes, 2 * file.len() as u64);
         add(&self.counters.checkpoints, 1);
-        // The newest stays, for whoever wants to know what was. This comes first, so that no crash
-        // leaves a file that nobody removes any more.
+        // Keep the previous checkpoint for debugging. Remove the one before it first, so that a
+        // crash cannot leave it behind permanently.
         if let Some(old) = number.checked_sub(2).filter(|it| *it > 0) {
             for copy in ['a', 'b'] {
                 match self.disk.remove_file(self.paths.checkpoint(old, copy)).await {
@@ -73,7 +73,7 @@ impl Inner {
 }
 
 impl Inner {
-    /// Writes the superblock anew with a change. One at a time: whoever calls holds the turn.
+    /// Applies `change` to the superblock and writes it. The caller must hold the superblock lock.
     pub(crate) async fn rewrite_superblock(
         &self,
         _turn: &Permit,
@@ -85,10 +85,10 @@ impl Inner {
         next.durable = next.durable.max(self.durability.durable_position.get());
         next.incarnation = self.journal.incarnation.get();
         change(&mut next);
-        debug_assert!(next.replay.position <= next.durable, "what is replayed was never durable");
+        debug_assert!(next.replay.position <= next.durable, "replay starts beyond the durable position");
         debug_assert!(
             next.checkpoint >= self.journal.superblock.borrow().checkpoint,
-            "an old checkpoint"
+            "checkpoint number decreased"
         );
         write_superblock(&self.world, &self.paths, &mut next).await?;
         add(&self.counters.checkpoint_bytes, (SUPERBLOCK_COPIES * PAGE_BYTES) as u64);
@@ -97,7 +97,7 @@ impl Inner {
     }
 }
 
-/// Writes all four copies, two at a time: two intact ones exist at any moment.
+/// Writes the four copies two at a time, so that two intact copies exist at any moment.
 pub(crate) async fn write_superblock(
     world: &World,
     paths: &Paths,
@@ -109,7 +109,7 @@ pub(crate) async fn write_superblock(
     let half = SUPERBLOCK_COPIES / 2;
     let chunk = world.chunk(half * PAGE_BYTES);
     for _ in 0..half {
-        chunk.push(&page).map_err(|_full| io::Error::other("a chunk smaller than asked for"))?;
+        chunk.push(&page).map_err(|_full| io::Error::other("the superblock buffer is too small"))?;
     }
     let bytes = half * PAGE_BYTES;
     file.write_chunk(&chunk, 0..bytes, 0).await?;

@@ -1,4 +1,5 @@
-//! Reading the ring at a start: once, as far as there is memory to keep it for replay.
+//! Reads the ring during recovery. Files are kept in memory for replay as far as they fit, to avoid
+//! a second read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,14 +15,14 @@ use crate::limits::{BLOCK_BYTES, READ_ERRORS_MAX};
 use crate::store::report::RecoveryReport;
 use crate::store::writer::all;
 
-/// Files read side by side: a device is slow when it is asked for one thing at a time.
+/// Number of ring files read concurrently, to keep the device's queue full.
 const SCAN_WIDTH: usize = 4;
 
-/// Ring files by slot, as they were read.
+/// Contents of ring files, by slot.
 pub(crate) type KeptFiles = BTreeMap<u32, ReadBlock>;
 
-/// Looks at every block of the ring. Also gives what it read of the files that replay may need, as
-/// many as fit in `kept_bytes_max`.
+/// Scans every block of the ring. Also returns the contents of the files that replay may need, up
+/// to `cached_bytes_max`.
 pub(crate) async fn scan_ring(
     files: &[Option<Rc<File>>],
     superblock: &Superblock,
@@ -51,23 +52,23 @@ pub(crate) async fn scan_ring(
         Ok(())
     });
     let Ok(()) = all(readers).await else {
-        unreachable!("what cannot be read is part of the scan")
+        unreachable!("read errors are recorded in the scan")
     };
     let mut scan = scan.into_inner();
-    // Whichever came first.
+    // Files complete in any order, so sort the groups.
     scan.groups.sort_unstable_by_key(|found| (found.slot, found.at));
     report.scanned_bytes += file_bytes * files.iter().flatten().count() as u64;
     if scan.newer {
-        return Err(OpenError::Journal("a group of a newer format"));
+        return Err(OpenError::Journal("a group has a newer format"));
     }
     if scan.unreadable > READ_ERRORS_MAX {
-        return Err(OpenError::Journal("the device fails to read too much of the ring"));
+        return Err(OpenError::Journal("too many read errors in the ring"));
     }
     Ok((scan, kept.into_inner()))
 }
 
-/// Reads a file of which some cannot be read, block by block: that counts as damaged, and is not asked
-/// for again (R6).
+/// Scans a partly unreadable file block by block. Unreadable blocks count as damaged and are not
+/// retried (R6).
 async fn scan_blocks(
     journal: &JournalId,
     slot: u32,
@@ -85,7 +86,7 @@ async fn scan_blocks(
             }
             Ok(_) | Err(_) => {
                 let scan = &mut *scan.borrow_mut();
-                // Neighbours are one range.
+                // Adjacent unreadable blocks count as one error.
                 scan.unreadable += u32::from(!failed);
                 scan.unreadable_blocks.push((slot, bytes.len() as u32));
                 failed = true;

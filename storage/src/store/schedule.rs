@@ -1,15 +1,15 @@
-//! When logs are held against their age and size limits: at the operator's interval, and at once when the disk would not
-//! last until then.
+//! Schedules time and size retention: at the configured interval, or immediately if the disk would
+//! fill up before then.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use runtime::Nanos;
 
-/// What a disk loses in less time than this says little about its pace.
+/// Minimum interval between free space samples. Shorter intervals give an unreliable fill rate.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// When the last check was, and what the disk did since the last look at it.
+/// The time of the last retention check, and the last free space sample.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     checked: Cell<Nanos>,
@@ -23,7 +23,8 @@ struct Look {
 }
 
 impl Look {
-    /// Whether nothing would be left after `time`, if the disk went on filling as it did from this look to the next.
+    /// Whether the disk would be full within `time` if it kept filling at the rate between this
+    /// sample and `next`.
     fn runs_out(self, next: Self, time: Duration) -> bool {
         let lost = u128::from(self.free_bytes.saturating_sub(next.free_bytes));
         let took = next.at.since(self.at).as_nanos();
@@ -32,18 +33,19 @@ impl Look {
 }
 
 impl Schedule {
-    /// The first check is due after a whole interval: what comes back with a restart is kept as long as anything else.
+    /// The first check is due after a full interval, so that a restart does not make retention run
+    /// early.
     pub(crate) fn new(now: Nanos) -> Self {
         Self { checked: Cell::new(now), looked: Cell::new(None) }
     }
 
-    /// Whether it is worth asking the disk what it has left.
+    /// Whether the free space should be sampled now.
     pub(crate) fn wants_to_look(&self, now: Nanos) -> bool {
         self.looked.get().is_none_or(|look| now.since(look.at) >= LOOK_EVERY)
     }
 
-    /// Whether logs are to be checked now. `free_bytes` is what the disk has left, if it was asked; with none left, a check
-    /// is always due.
+    /// Whether a retention check is due. `free_bytes` is the free disk space, if it was sampled. A
+    /// full disk always makes the check due.
     pub(crate) fn is_due(&self, now: Nanos, interval: Duration, free_bytes: Option<u64>) -> bool {
         let left = interval.saturating_sub(now.since(self.checked.get()));
         let look = free_bytes.map(|free_bytes| Look { at: now, free_bytes });
@@ -85,14 +87,14 @@ mod tests {
     fn a_disk_that_would_be_full_before_the_next_check_is_not_left_to_it() {
         let schedule = Schedule::new(at(0));
         assert!(!schedule.is_due(at(5), INTERVAL, Some(100 * GIB)));
-        // 1 GiB in 5 s is 58 GiB until the next check, and 90 GiB are left.
+        // 1 GiB in 5 s is 58 GiB until the next check, and 99 GiB are free.
         assert!(!schedule.is_due(at(10), INTERVAL, Some(99 * GIB)));
         // 5 GiB in 5 s.
         assert!(schedule.is_due(at(15), INTERVAL, Some(94 * GIB)));
-        // Retention has made room.
+        // Retention has freed some space.
         assert!(!schedule.is_due(at(20), INTERVAL, Some(95 * GIB)));
         assert!(schedule.is_due(at(21), INTERVAL, Some(0)), "the disk is full");
-        assert!(schedule.is_due(at(22), INTERVAL, Some(0)), "and still is");
+        assert!(schedule.is_due(at(22), INTERVAL, Some(0)), "the disk is still full");
     }
 
     #[test]

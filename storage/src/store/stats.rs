@@ -1,64 +1,65 @@
-//! What a store did.
+//! Counters and gauges of a store.
 
 use std::cell::Cell;
 
 use crate::store::Inner;
 
-/// Counts since the store was opened, in bytes unless they say otherwise.
+/// Statistics of a store. Counters are cumulative since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Of batches appended.
+    /// Bytes of batches appended.
     pub appended_bytes: u64,
-    /// Batches appended.
+    /// Number of batches appended.
     pub batches: u64,
-    /// Groups written.
+    /// Number of journal groups written.
     pub groups: u64,
-    /// Written to the ring.
+    /// Bytes written to the journal ring.
     pub journal_bytes: u64,
-    /// Of the ring's bytes, those that it held already in files to be released.
+    /// Bytes that were journaled again so that older ring files could be released (`docs/format.md`
+    /// 3.6).
     pub repeated_bytes: u64,
-    /// Written to segments, the direct way included.
+    /// Bytes written to segments, including direct writes.
     pub segment_bytes: u64,
-    /// Written to segments the direct way.
+    /// Bytes written directly to segments, bypassing the journal.
     pub direct_bytes: u64,
-    /// Written to index files.
+    /// Bytes written to index files.
     pub index_bytes: u64,
-    /// Written as checkpoints and superblocks.
+    /// Bytes written as checkpoints and superblocks.
     pub checkpoint_bytes: u64,
-    /// Syncs asked for besides the ring's synchronous writes.
+    /// Number of explicit syncs, not counting the ring's synchronous writes.
     pub syncs: u64,
-    /// Checkpoints taken.
+    /// Number of checkpoints taken.
     pub checkpoints: u64,
-    /// Read from segments.
+    /// Bytes read from segments.
     pub read_bytes: u64,
-    /// Passes of compaction over a log.
+    /// Number of completed compaction passes.
     pub compactions: u64,
-    /// Read by compaction: all segments, and those that are not compacted yet once more.
+    /// Bytes read by compaction. Dirty segments are read twice.
     pub compact_in_bytes: u64,
-    /// Written by compaction.
+    /// Bytes written by compaction.
     pub compact_out_bytes: u64,
-    /// That can be compacted, as of the last look.
+    /// Dirty bytes that can be compacted, as of the last check.
     pub compact_waiting_bytes: u64,
-    /// The largest share of a log that is not compacted, as of the last look, in millionths.
+    /// The highest dirty ratio among all logs, as of the last check, in parts per million.
     pub compact_dirty_millionths: u64,
-    /// In memory and journal only, now.
+    /// Current bytes that are not yet flushed to segments.
     pub unflushed_bytes: u64,
-    /// Memory of all chunks of logs, now.
+    /// Current bytes of memory in cached chunks.
     pub cached_bytes: u64,
-    /// Files of the ring, now.
+    /// Current number of ring files.
     pub ring_files: u64,
-    /// Time groups took from submission to durable, in nanoseconds, all together.
+    /// Total write latency of all journal groups, in nanoseconds.
     pub group_nanos: u64,
-    /// Groups that waited for a ring file to be released.
+    /// Number of journal groups that had to wait for a ring file to be released.
     pub ring_stalls: u64,
-    /// Idempotent producers that are remembered, now.
+    /// Current number of idempotent producer states.
     pub producers: u64,
-    /// Batches of idempotent producers that were taken although nothing was known of the producer, and
-    /// it did not begin with 0: if it sent them before, they are there twice.
+    /// Number of batches accepted from an unknown producer with a non-zero sequence number. Such a
+    /// batch may be an undetected duplicate.
     pub trusted_producers: u64,
 }
 
-/// The counts, in cells.
+/// The mutable counters behind [`StoreStats`].
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) appended_bytes: Cell<u64>,
@@ -81,7 +82,7 @@ pub(crate) struct Counters {
     pub(crate) trusted_producers: Cell<u64>,
 }
 
-/// Adds to a count.
+/// Adds `value` to a counter.
 pub(crate) fn add(cell: &Cell<u64>, value: u64) {
     cell.set(cell.get().wrapping_add(value));
 }

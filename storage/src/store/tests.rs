@@ -1,4 +1,4 @@
-//! The recovery rules, each met by damage made on purpose on the simulated disk.
+//! Tests of the recovery rules, each triggered by injecting damage into the simulated disk.
 
 use std::path::{Path, PathBuf};
 
@@ -51,10 +51,10 @@ async fn try_open(world: &World) -> Result<(Store, RecoveryReport), OpenError> {
 }
 
 async fn open(world: &World) -> (Store, RecoveryReport) {
-    try_open(world).await.expect("it opens")
+    try_open(world).await.expect("the store opens")
 }
 
-/// Appends a batch of one record; the ticket tells when it is durable.
+/// Appends a batch with one record of `bytes` bytes and returns its ticket, without waiting.
 fn append_soon(log: &Log, bytes: usize) -> Ticket {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(None, Some(&vec![9; bytes]), &[], 1_700_000_000_000).unwrap();
@@ -77,7 +77,7 @@ async fn create(store: &Store, index: i32) -> Log {
     store.create(partition(index), LogConfig::default(), LeaderEpoch::ZERO).await.unwrap()
 }
 
-/// Reads every offset; returns how many batches came and which ranges were lost.
+/// Reads the whole log. Returns the number of batches read and the lost offset ranges.
 async fn read_all(log: &Log) -> (usize, Vec<(i64, i64)>) {
     let (mut from, end) = (log.log_start_offset(), log.log_end_offset());
     let (mut batches, mut lost) = (0, Vec::new());
@@ -99,7 +99,7 @@ async fn read_all(log: &Log) -> (usize, Vec<(i64, i64)>) {
     (batches, lost)
 }
 
-/// Runs `before` and drops it where it stands, lets `damage` work on the disk, runs `after`.
+/// Runs `before`, kills the process, applies `damage` to the disk, and then runs `after`.
 fn scene<T>(
     before: impl AsyncFnOnce(World),
     damage: impl FnOnce(&SimDisk),
@@ -107,15 +107,15 @@ fn scene<T>(
 ) -> T {
     let sim = Sim::new(1);
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
-    sim.run(|world| before(world)).expect("it ends");
+    sim.run(|world| before(world)).expect("the simulation completes");
     sim.kill(NodeId(0));
     let disk = sim.disk(NodeId(0)).kill();
     damage(&disk);
     sim.set_disk(NodeId(0), disk);
-    sim.run(|world| after(world)).expect("it ends")
+    sim.run(|world| after(world)).expect("the simulation completes")
 }
 
-/// One log with `count` batches, one group each.
+/// Creates one log with `count` batches, each in its own journal group.
 async fn some_batches(world: World, count: usize) {
     let (store, _) = open(&world).await;
     let log = create(&store, 0).await;
@@ -137,10 +137,10 @@ fn index_file(index: i32) -> PathBuf {
     dir.join(index.to_string()).join("00000000000000000000.index")
 }
 
-/// Batches enough for several index pages.
+/// Enough batches for several index pages.
 const BATCHES: usize = 400;
 
-/// Two logs with several index pages each, all flushed.
+/// Creates two fully flushed logs with several index pages each.
 async fn with_indexes(world: World) {
     let (store, _) = open(&world).await;
     for index in 0..2 {
@@ -205,7 +205,7 @@ fn a_log_that_begins_anew_while_it_is_read_is_there_after_a_crash() {
         sim.run(async |world| {
             let (store, _) = open(&world).await;
             let log = store.log(partition(0)).unwrap();
-            // Its first reader opens the files, which go and come back under the same name.
+            // The reader opens the files, which are then deleted and recreated under the same name.
             let reader = log.clone();
             world.spawn(runtime::TaskClass::Background, async move {
                 drop(reader.verify(Offset::ZERO, 1).await);
@@ -246,7 +246,8 @@ fn r10_one_copy_of_the_checkpoint_is_enough() {
     });
 }
 
-/// A log whose checkpoint says what `spoil` makes of it.
+/// Checkpoints a log state modified by `corrupt`, checks that recovery applies `rule`, and returns
+/// whether the log is offline.
 fn spoiled(rule: Rule, spoil: fn(&mut crate::log::state::LogState)) -> bool {
     scene(
         async |world| {
@@ -329,7 +330,7 @@ fn r15_a_log_that_is_set_aside_takes_along_what_only_the_journal_had() {
         let files = world.disk().list(&kept).await.unwrap();
         let segment = files.iter().find(|name| name.ends_with(".log")).expect("a segment");
         let bytes = world.disk().read_to_end(kept.join(segment), 1 << 20).await.unwrap();
-        assert!(RawBatch::split_first(&bytes).is_ok(), "the batch is in it");
+        assert!(RawBatch::split_first(&bytes).is_ok(), "the segment contains the batch");
     })
     .unwrap();
 }

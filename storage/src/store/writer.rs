@@ -1,5 +1,5 @@
-//! The writer: takes what has gathered whenever few enough groups are in flight, and writes it as
-//! one group; large shares go straight to their segments beside it.
+//! The journal writer. Whenever the number of groups in flight allows, it takes the next pending
+//! group and writes it. Large runs are written directly to their segments at the same time.
 
 use std::future::Future;
 use std::io;
@@ -28,7 +28,7 @@ use crate::store::gather::{Gather, Item, PendingRun};
 use crate::store::ring::Spot;
 use crate::store::stats::add;
 
-/// A write of whole blocks to a segment, beside the group that names it.
+/// A direct write of whole blocks to a segment, described by an extent in its journal group.
 struct Direct {
     log: Log,
     base: i64,
@@ -36,11 +36,11 @@ struct Direct {
     pieces: Vec<Piece>,
 }
 
-/// A group, built but for its place.
+/// An encoded journal group that has no position in the ring yet.
 struct Built {
     chunk: Chunk,
     payload_bytes: usize,
-    /// With those that go straight to segments.
+    /// Total bytes, including those written directly to segments.
     all_bytes: usize,
     previous_count: u32,
     entry_count: u32,
@@ -48,13 +48,13 @@ struct Built {
     runs: Vec<FlyingRun>,
     marks: Vec<(Log, i64, u32, u32)>,
     directs: Vec<Direct>,
-    /// The end of the direct writes, once they were started.
+    /// Completion of the direct writes, once they are started.
     landing: Option<OneReceiver<io::Result<()>>>,
 }
 
 impl Built {
-    /// Sends the direct writes off: at once, for the flusher may wait for them before it can give
-    /// the group its place in the ring.
+    /// Starts the direct writes immediately, because the flusher may have to wait for them before
+    /// it can free ring space for this group.
     fn start_directs(&mut self, inner: &Rc<Inner>) {
         if self.directs.is_empty() {
             return;
@@ -64,17 +64,18 @@ impl Built {
         let (inner, world) = (inner.clone(), inner.world.clone());
         world.spawn(TaskClass::Serve, async move {
             let writes = directs.into_iter().map(|direct| write_direct(&inner, direct));
-            // Nobody listens if the store ended.
+            // The receiver is gone if the store has stopped.
             drop(sender.send(all(writes).await));
         });
         self.landing = Some(receiver);
     }
 }
 
-/// A group is small below one in so many parts of a full one: 256 KiB, what cloud volumes count as one operation.
+/// A group is small below 1/`SMALL_PART` of the maximum size. By default that is 256 KiB, which
+/// cloud volumes count as one operation.
 const SMALL_PART: usize = 8;
 
-/// Runs until the store stops.
+/// The writer task. Runs until the store stops.
 pub(crate) async fn run(inner: Rc<Inner>) {
     let Tuning { group_interval, group_bytes, .. } = inner.config.tuning;
     let mut due = Nanos::ZERO;
@@ -108,7 +109,8 @@ pub(crate) async fn run(inner: Rc<Inner>) {
     }
 }
 
-/// A gather too large for a ring file must go the direct way: waits until its segments are ready.
+/// A group that is too large for a ring file needs direct writes, so wait until its segments are
+/// preallocated.
 async fn prepare_large(inner: &Rc<Inner>) {
     loop {
         let large: Vec<_> = {
@@ -144,14 +146,14 @@ async fn prepare_large(inner: &Rc<Inner>) {
 }
 
 impl PendingRun {
-    /// Whether the segment's file is there and has room for the run.
+    /// Whether the segment file exists and has enough space allocated for the run.
     fn is_ready(&self) -> bool {
         self.log.with_part(self.run.segment, |part| part.allocated >= u64::from(self.to))
             == Some(true)
     }
 }
 
-/// Makes the group: its entries into one chunk, and the direct writes beside it.
+/// Encodes a pending group into one chunk and prepares its direct writes.
 fn build(inner: &Rc<Inner>, gather: Gather) -> Built {
     let rows_before = std::mem::take(&mut inner.journal.ring.borrow_mut().rows);
     let mut front = Vec::with_capacity(rows_before.len() * 24);
@@ -194,7 +196,7 @@ fn build(inner: &Rc<Inner>, gather: Gather) -> Built {
 }
 
 fn push(chunk: &Chunk, bytes: &[u8]) {
-    chunk.push(bytes).expect("the gather counted its bytes");
+    chunk.push(bytes).expect("the chunk was sized for the pending group");
 }
 
 fn add_run(inner: &Rc<Inner>, built: &mut Built, pending: PendingRun) {
@@ -208,7 +210,7 @@ fn add_run(inner: &Rc<Inner>, built: &mut Built, pending: PendingRun) {
             fragment = (direct.range.end, true);
             built.directs.push(direct);
         }
-        // Two more like this one shall find room when they come.
+        // Preallocate enough for two more runs of this size.
         let room = to.saturating_add(2 * (to - from));
         if log.with_part(run.segment, |part| part.allocated < room.into()) == Some(true) {
             inner.prepare_soon(&log, run.segment, room);
@@ -232,7 +234,8 @@ fn add_run(inner: &Rc<Inner>, built: &mut Built, pending: PendingRun) {
     built.runs.push(FlyingRun { log, segment: run.segment, to, next: run.next });
 }
 
-/// Starts the direct way for a run whose segment has room, and encodes its extent entry.
+/// Prepares a direct write for a run and encodes its extent entry. `None` if the segment has too
+/// little space allocated.
 fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(Direct, Vec<u8>)> {
     log.with_part(run.segment, |part| {
         let end = round_down(to);
@@ -259,8 +262,8 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(Direct, Vec
             };
             at = next;
         }
-        // What is older and not written yet goes with it; what the flusher wrote already, unsynced
-        // perhaps, is written once more.
+        // Include older unwritten bytes. Bytes that the flusher already wrote are written again,
+        // because they may not be synced.
         let (range, pieces) = part.submit_from(start, end);
         debug_assert_eq!(crc, part.crc(0, range.clone()));
         let mut entry = Vec::with_capacity(EXTENT_FIXED + 8 + headers.len());
@@ -277,7 +280,7 @@ fn start_direct(log: &Log, run: &Run, from: u32, to: u32) -> Option<(Direct, Vec
     })?
 }
 
-/// Waits for a place in the ring; `None` if the store ends.
+/// Waits for space in the ring. Returns `None` if the store stops.
 async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, Rc<File>)> {
     let mut stalled = false;
     loop {
@@ -307,9 +310,9 @@ async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, R
         }
         inner.memory.wake_flusher.notify_one();
         if reserve {
-            // The checkpoint that would free a file waits for this very group.
+            // The checkpoint that would free a file is waiting for this group, so grow the ring.
             if let Err(error) = inner.grow().await {
-                tracing::warn!(%error, "the journal cannot grow");
+                tracing::warn!(%error, "cannot add a ring file to the journal");
                 inner.world.sleep(Duration::from_millis(50)).await;
             }
             continue;
@@ -318,7 +321,7 @@ async fn place(inner: &Rc<Inner>, blocks: u32, sequence: u64) -> Option<(Spot, R
     }
 }
 
-/// Seals the group at its place and sends it off.
+/// Writes the group's header for its location and submits the write.
 fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, sequence: u64) {
     let mut header = {
         let ring = inner.journal.ring.borrow();
@@ -337,7 +340,7 @@ fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, seque
             hash: 0,
         }
     };
-    let group = built.chunk.unique().expect("nobody else has seen the group yet");
+    let group = built.chunk.unique().expect("the group's chunk is not shared yet");
     let hash = header.seal(&inner.journal.superblock.borrow().journal, group);
     inner.journal.ring.borrow_mut().advance(header.end(), hash, built.rows);
     for (log, segment, from, to) in &built.marks {
@@ -372,7 +375,7 @@ fn submit(inner: &Rc<Inner>, mut built: Built, spot: Spot, file: Rc<File>, seque
     });
 }
 
-/// Writes a group and waits for everything it names; all of it is synced when this returns.
+/// Writes a group and waits for its direct writes. Everything is durable on success.
 async fn write(
     file: &File,
     chunk: &Chunk,
@@ -388,7 +391,7 @@ async fn write(
     directs
 }
 
-/// Seeded bug 16 takes a short write for a whole one.
+/// Returns `outcome` unchanged, except that seeded bug 16 treats a short write as a success.
 pub(crate) fn unless_short(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error)
@@ -401,7 +404,7 @@ pub(crate) fn unless_short(outcome: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Writes a share of a segment and makes it durable, usually with one operation.
+/// Performs a direct segment write and makes it durable, usually with one operation.
 async fn write_direct(inner: &Rc<Inner>, direct: Direct) -> io::Result<()> {
     let Direct { log, base, range, pieces } = direct;
     let file = inner.segment_file(&log, base).await?;
@@ -418,7 +421,7 @@ async fn write_direct(inner: &Rc<Inner>, direct: Direct) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs futures side by side; all of them end, the first error is kept.
+/// Runs futures concurrently until all complete, and returns the first error.
 pub(crate) async fn all<F>(futures: impl IntoIterator<Item = F>) -> io::Result<()>
 where
     F: Future<Output = io::Result<()>>,

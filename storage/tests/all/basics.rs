@@ -1,4 +1,4 @@
-//! One thing at a time, on the simulated disk.
+//! Basic storage tests on the simulated disk.
 
 use protocol::epoch::LeaderEpoch;
 use protocol::offset::Offset;
@@ -10,7 +10,7 @@ use crate::model::{Random, append, batch, identity, open, partition, stamped, ti
 
 fn run<F: Future>(seed: u64, test: impl FnOnce(World, StoreConfig) -> F) -> F::Output {
     let sim = Sim::new(seed);
-    sim.run(|world| test(world, tiny(&mut Random::new(seed)))).expect("it ends")
+    sim.run(|world| test(world, tiny(&mut Random::new(seed)))).expect("the simulation completes")
 }
 
 async fn read(log: &storage::Log, from: i64) -> Vec<u8> {
@@ -58,7 +58,7 @@ fn a_clean_stop_is_recognised_once() {
         assert_eq!(read(&store.log(partition(0)).unwrap(), 0).await, stamped(&bytes, 0));
         drop(store);
         let (store, report) = open(&world, &config).await.unwrap();
-        assert!(!report.clean, "the mark lost its force when the store was opened");
+        assert!(!report.clean, "opening the store invalidates the clean shutdown marker");
         assert_eq!(report.incarnation, 3);
         assert_eq!(read(&store.log(partition(0)).unwrap(), 0).await, stamped(&bytes, 0));
     });

@@ -1,5 +1,5 @@
-//! Compaction against a model: whatever is compacted, killed and cut off when, the newest record of
-//! each key is there, at its offset, and nothing above the compacted part is missing.
+//! Model-based tests of compaction under kills and power losses. The latest record of each key must
+//! survive at its offset, and no record above the compacted range may be missing.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use storage::{CompactionConfig, Log, LogConfig, ReadLimit, Rule, Store, StoreCon
 
 use crate::model::{Random, append_at, open, partition, tiny};
 
-/// How long tombstones stay, in milliseconds.
+/// Tombstone retention, in milliseconds.
 const DELETE_RETENTION_MS: i64 = 500;
 const PRODUCERS: u64 = 3;
 
@@ -44,7 +44,7 @@ struct Sent {
     producer: Option<i64>,
 }
 
-/// What a compacted log was given.
+/// Everything that was appended to a compacted log.
 #[derive(Debug, Clone, Default)]
 struct Model {
     records: BTreeMap<i64, Kept>,
@@ -52,25 +52,26 @@ struct Model {
     sequences: BTreeMap<i64, i32>,
     next_mark: u64,
     acked: u64,
-    /// Compacted up to here, as was seen.
+    /// The cleaned offset at the last check.
     cleaned: i64,
     removed: u64,
     swaps: Swaps,
-    /// The segments of which the last image holds two generations.
+    /// Segments that have two generations in the last crash image.
     in_swap: Segments,
-    /// The files of the images since the last start.
+    /// Files in the crash images since the last successful start.
     image: BTreeSet<PathBuf>,
-    /// Files that a start may set aside: of segments that were begun and never heard of.
+    /// Files that recovery may move to `.lost`: segments that were created but never recorded in
+    /// the journal.
     unheard: BTreeSet<String>,
 }
 
-/// Crash images that hold an old segment and the one that takes its place.
+/// Counts of crash images that contain both an old segment and its replacement.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Swaps {
     images: u64,
-    /// Those of which the start went on with the old segment,
+    /// Images in which recovery kept the old segment.
     old: u64,
-    /// and with the new one.
+    /// Images in which recovery kept the new segment.
     new: u64,
 }
 
@@ -84,17 +85,17 @@ impl Swaps {
     fn say(self) {
         let Self { images, old, new } = self;
         println!(
-            "{images} images in a swap: {old} went back to the old segment, {new} on with the new"
+            "{images} images in a swap: {old} kept the old segment, {new} the new one"
         );
     }
 
-    /// Whether images fell on both sides of the entry that swaps.
+    /// Whether crashes occurred both before and after the `Swap` entry became durable.
     fn both(self) -> bool {
         self.old > 0 && self.new > 0
     }
 }
 
-/// The generations of each segment of which there are files.
+/// The generations that have files, for each segment.
 type Segments = BTreeMap<(PathBuf, String), BTreeSet<u32>>;
 
 fn segments(files: &[PathBuf]) -> Segments {
@@ -124,7 +125,7 @@ fn settings(random: &mut Random) -> LogConfig {
 }
 
 impl Model {
-    /// Notes the image that a crash left.
+    /// Records the files of a crash image.
     fn crashed(&mut self, files: &[PathBuf]) {
         self.in_swap = segments(files);
         self.in_swap.retain(|_, generations| generations.len() > 1);
@@ -132,7 +133,8 @@ impl Model {
         self.image.extend(files.iter().filter(|it| !is_set_aside(it)).cloned());
     }
 
-    /// Notes which files of the image a start may set aside: those that begin at the end or beyond.
+    /// Records which of the image's files recovery may move to `.lost`: those that start at or
+    /// beyond the log end.
     fn opened(&mut self, end: i64) {
         let image = std::mem::take(&mut self.image);
         let names = image.iter().filter_map(|file| file.file_name()?.to_str());
@@ -143,7 +145,7 @@ impl Model {
         self.unheard.extend(unheard.map(str::to_owned));
     }
 
-    /// Notes with which segments of the image a start, which has been checked, went on.
+    /// Records which generation of each swapped segment survived recovery.
     fn started(&mut self, files: &[PathBuf]) {
         let there = segments(files);
         let (mut old, mut new) = (false, false);
@@ -203,11 +205,11 @@ impl Model {
         true
     }
 
-    /// Compares a log with what it was given; after a crash what was not promised may be missing.
+    /// Compares a log with the model. After a crash, unacknowledged batches may be missing.
     async fn check(&mut self, log: &Log, now_ms: i64) {
         let end = log.log_end_offset().get();
         let acked = self.batches.iter().rev().find(|it| it.acked).map_or(0, |it| it.next);
-        assert!(end >= acked, "acknowledged up to {acked}, there up to {end}");
+        assert!(end >= acked, "acknowledged up to {acked}, recovered up to {end}");
         assert!(log.lost().is_empty(), "lost {:?}", log.lost());
         self.batches.retain(|it| it.next <= end);
         assert_eq!(self.end(), end);
@@ -215,7 +217,7 @@ impl Model {
         self.batches.iter_mut().for_each(|it| it.acked = true);
         self.cleaned = log.cleaned_offset().get();
         let (found, reached) = read_all(log, end).await;
-        assert_eq!(reached, end, "a reader does not get past the end");
+        assert_eq!(reached, end, "reading must reach the log end");
         self.compare(&found, now_ms);
         self.check_producers(log, now_ms);
     }
@@ -235,7 +237,7 @@ impl Model {
         for (offset, record) in &self.records {
             let is_there = found.contains_key(offset);
             if *offset >= self.cleaned {
-                // A pass that was cut off has compacted some segments with newer keys already.
+                // An interrupted pass may already have compacted some segments.
                 let superseded = newest[&record.key] > *offset;
                 assert!(is_there || superseded, "offset {offset} is missing");
                 continue;
@@ -261,13 +263,13 @@ impl Model {
         self.removed = (self.records.len() - found.len()) as u64;
     }
 
-    /// What a producer sent last is recognised.
+    /// Checks that each producer's last batch is detected as a duplicate.
     fn check_producers(&mut self, log: &Log, now_ms: i64) {
         self.sequences.clear();
         for id in 0..PRODUCERS.cast_signed() {
             let last = self.batches.iter().rev().find(|it| it.producer == Some(id));
             let Some(last) = last else { continue };
-            let again = append_at(log, &last.bytes, now_ms).expect("a duplicate is answered");
+            let again = append_at(log, &last.bytes, now_ms).expect("a duplicate is accepted");
             assert!(again.duplicate, "offset {} was appended twice", last.base);
             assert_eq!(again.base_offset.get(), last.base);
             let header = protocol::batch::BatchHeader::peek(&last.bytes).unwrap();
@@ -276,7 +278,8 @@ impl Model {
     }
 }
 
-/// Every record, by offset, and how far reading got. What was each producer's last batch is there.
+/// Reads all records by offset, and returns them with the offset reached. Checks that each
+/// producer's last batch still exists.
 async fn read_all(log: &Log, end: i64) -> (BTreeMap<i64, Kept>, i64) {
     let mut found = BTreeMap::new();
     let mut lasts = BTreeSet::new();
@@ -326,7 +329,7 @@ async fn read(log: &Log, from: i64, max_bytes: usize, end: i64) -> Vec<u8> {
     outcome.slices.iter().flat_map(|slice| slice.to_vec()).collect()
 }
 
-/// Reading from any offset begins with the batch that holds it, or the first one after it.
+/// Checks that a read at a random offset starts with the batch that contains it, or the next batch.
 async fn read_somewhere(log: &Log, model: &Model, random: &mut Random) {
     let end = log.log_end_offset().get();
     if end == 0 {
@@ -342,7 +345,7 @@ async fn read_somewhere(log: &Log, model: &Model, random: &mut Random) {
     assert_eq!(was.map(|it| it.next), Some(next), "a batch keeps its offsets");
 }
 
-/// The files of the partition: no segment in two generations.
+/// Checks that no segment has files of two generations.
 fn check_files(files: &[PathBuf]) {
     let mut bases = BTreeSet::new();
     let logs = files.iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
@@ -357,13 +360,13 @@ fn is_set_aside(file: &Path) -> bool {
     file.components().any(|it| it.as_os_str() == ".lost")
 }
 
-/// What was set aside are segments that were begun and never heard of, nothing that was compacted.
+/// Checks that `.lost` contains only unrecorded segments, and no files from compaction.
 fn check_lost(files: &[PathBuf], unheard: &BTreeSet<String>) {
     for file in files.iter().filter(|it| is_set_aside(it)) {
         let name = file.file_name().unwrap().to_str().unwrap();
-        // Topic, partition, and the name it had.
+        // The name consists of topic, partition and original file name.
         let had = name.splitn(3, '.').nth(2);
-        assert!(had.is_some_and(|it| unheard.contains(it)), "{name}, not of {unheard:?}");
+        assert!(had.is_some_and(|it| unheard.contains(it)), "{name}, not in {unheard:?}");
     }
 }
 
@@ -374,7 +377,7 @@ async fn session(
     (disk, seed): (&SimDisk, u64),
 ) {
     let random = &mut Random::new(seed);
-    let (store, report) = open(world, config).await.expect("it opens");
+    let (store, report) = open(world, config).await.expect("the store opens");
     assert!(report.lost.is_empty(), "{:?}", report.lost);
     let log = match store.log(partition(0)) {
         Some(log) => log,
@@ -424,34 +427,35 @@ async fn work(
             }
             60..70 => {
                 let ticket = store.newest_ticket();
-                store.durable(ticket).await.expect("nothing fails");
+                store.durable(ticket).await.expect("no faults are injected");
                 model.borrow_mut().ack(ticket);
             }
             70..80 => {
                 let known = model.borrow().clone();
                 read_somewhere(log, &known, random).await;
             }
-            80..84 => store.flush().await.expect("nothing fails"),
-            84..86 => store.tick(world.wall_ms()).await.expect("nothing fails"),
+            80..84 => store.flush().await.expect("no faults are injected"),
+            84..86 => store.tick(world.wall_ms()).await.expect("no faults are injected"),
             86..88 => {
-                store.compact(world.wall_ms()).await.expect("nothing fails");
+                store.compact(world.wall_ms()).await.expect("no faults are injected");
             }
             88 => log.configure(settings(random)),
             _ => world.sleep(Duration::from_millis(random.below(200))).await,
         }
     }
     if random.chance(30) {
-        store.close().await.expect("nothing fails");
+        store.close().await.expect("no faults are injected");
         let ticket = store.newest_ticket();
         model.borrow_mut().ack(ticket);
     }
 }
 
-/// Opens, works and crashes a few times; then everything is compacted and compared.
+/// Runs several cycles of open, work and crash, then compacts everything and compares it with the
+/// model.
 fn run_seed(seed: u64) -> (Model, u64) {
     let mut random = Random::new(seed);
     let mut config = tiny(&mut random);
-    // Sometimes the keys of a batch or two fit at a time.
+    // Sometimes limit the key map to the keys of one or two batches.
     config.compaction_bytes = if random.chance(40) { 24 << (4 + random.below(3)) } else { 1 << 20 };
     let sim = Sim::new(seed);
     let model = Rc::new(RefCell::new(Model::default()));
@@ -468,7 +472,7 @@ fn run_seed(seed: u64) -> (Model, u64) {
                 session(&world, &run_config, &run_model, (&run_disk, seed)).await;
             })
         })
-        .expect("it does not hang");
+        .expect("the simulation completes");
         sim.kill(NodeId(0));
         let next = if random.chance(70) { disk.crash(random.next()) } else { disk.kill() };
         model.borrow_mut().crashed(&next.files());
@@ -479,7 +483,7 @@ fn run_seed(seed: u64) -> (Model, u64) {
     let (last_model, last_config) = (model.clone(), config);
     let compactions = sim
         .run(async |world| {
-            let (store, _) = open(&world, &last_config).await.expect("it opens");
+            let (store, _) = open(&world, &last_config).await.expect("the store opens");
             let Some(log) = store.log(partition(0)) else { return 0 };
             let mut model = last_model.borrow().clone();
             model.opened(log.log_end_offset().get());
@@ -489,16 +493,16 @@ fn run_seed(seed: u64) -> (Model, u64) {
             model.started(&disk.files());
             let config = CompactionConfig { dirty_ratio_min: 0.0, ..CompactionConfig::default() };
             log.configure(LogConfig { compaction: Some(config), ..settings(&mut random) });
-            while store.compact(world.wall_ms()).await.expect("nothing fails") {
+            while store.compact(world.wall_ms()).await.expect("no faults are injected") {
                 model.check(&log, world.wall_ms()).await;
             }
             check_files(&disk.files());
             check_lost(&disk.files(), &model.unheard);
-            store.close().await.expect("nothing fails");
+            store.close().await.expect("no faults are injected");
             *last_model.borrow_mut() = model;
             store.stats().compactions
         })
-        .expect("it does not hang");
+        .expect("the simulation completes");
     let model = model.borrow().clone();
     (model, compactions)
 }
@@ -531,7 +535,7 @@ fn the_newest_record_of_each_key_survives_every_crash() {
     if count > 1 {
         swaps.say();
         assert!(removed > 50 * count && compactions > count / 2);
-        assert!(swaps.images > count / 4, "hardly a crash in a swap");
+        assert!(swaps.images > count / 4, "too few crashes occurred during a swap");
         assert!(count < 1000 || swaps.both(), "all on one side of the swap");
     }
 }
@@ -545,7 +549,7 @@ fn the_same_seed_makes_the_same_day() {
     assert_eq!(day(7), day(7));
 }
 
-/// A log of a few segments, all in their files, ready to be compacted.
+/// Creates a fully flushed log of a few segments that is ready to be compacted.
 async fn prepare(world: &World, config: &StoreConfig, model: &mut Model) -> (Store, Log) {
     let random = &mut Random::new(5);
     let (store, _) = open(world, config).await.unwrap();
@@ -561,8 +565,8 @@ async fn prepare(world: &World, config: &StoreConfig, model: &mut Model) -> (Sto
     (store, log)
 }
 
-/// One run up to a crash after so many disk operations of the compaction; whether it got to its end,
-/// and whether the image was in a swap.
+/// Crashes after `point` disk operations of a compaction and checks recovery. Returns whether the
+/// pass finished, and the swap counts.
 fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
     let sim = Sim::new(11);
     let config = tiny(&mut Random::new(3));
@@ -586,12 +590,12 @@ fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
                     faults.halt_after_ops = Some(run_disk.ops() + point);
                     run_disk.set_faults(faults);
                     let compacted = store.compact(world.wall_ms()).await;
-                    assert!(compacted.expect("nothing fails"), "there is something to compact");
+                    assert!(compacted.expect("no faults are injected"), "there is something to compact");
                     true
                 },
             )
         })
-        .expect("it does not hang");
+        .expect("the simulation completes");
     sim.kill(NodeId(0));
     sim.set_disk(NodeId(0), if how == 0 { ended.kill() } else { ended.crash(how * 1000 + point) });
     let disk = sim.disk(NodeId(0));
@@ -599,23 +603,23 @@ fn crash_at(point: u64, how: u64) -> (bool, Swaps) {
     model.borrow_mut().crashed(&disk.files());
     let swaps = sim.run(async |world| {
         let mut model = model.borrow().clone();
-        let (store, report) = open(&world, &config).await.expect("it opens");
+        let (store, report) = open(&world, &config).await.expect("the store opens");
         assert!(report.lost.is_empty(), "{:?}", report.lost);
-        let log = store.log(partition(0)).expect("it was made");
+        let log = store.log(partition(0)).expect("the log was created");
         model.opened(log.log_end_offset().get());
         log.configure(settings(&mut Random::new(1)));
         model.check(&log, world.wall_ms()).await;
         check_files(&disk.files());
         model.started(&disk.files());
-        while store.compact(world.wall_ms()).await.expect("nothing fails") {}
+        while store.compact(world.wall_ms()).await.expect("no faults are injected") {}
         model.check(&log, world.wall_ms()).await;
         check_files(&disk.files());
         assert!(model.removed > 0);
         check_lost(&disk.files(), &model.unheard);
-        store.close().await.expect("nothing fails");
+        store.close().await.expect("no faults are injected");
         model.swaps
     });
-    (finished, swaps.expect("it does not hang"))
+    (finished, swaps.expect("the simulation completes"))
 }
 
 #[test]
@@ -625,7 +629,7 @@ fn a_crash_at_any_point_of_a_pass_leaves_the_old_or_the_new() {
         let (mut point, mut swaps) = (0, Swaps::default());
         loop {
             point += 1;
-            assert!(point < 2000, "a pass has an end");
+            assert!(point < 2000, "the pass must finish");
             let (finished, one) = crash_at(point, how);
             swaps.add(one);
             if finished {
@@ -633,7 +637,7 @@ fn a_crash_at_any_point_of_a_pass_leaves_the_old_or_the_new() {
             }
         }
         println!("crash {how}: {point} points");
-        assert!(point > 20, "a pass does more than that");
+        assert!(point > 20, "too few crash points");
         swaps.say();
         assert!(swaps.both(), "all on one side of the swap");
     }
@@ -642,7 +646,7 @@ fn a_crash_at_any_point_of_a_pass_leaves_the_old_or_the_new() {
 #[test]
 fn a_fetch_that_runs_while_segments_are_swapped_reads_one_or_the_other() {
     let sim = Sim::new(21);
-    // Reads take their time.
+    // Use a disk with latency, so that reads overlap the swap.
     sim.disk(NodeId(0)).set_faults(DiskFaults::default());
     sim.run(async |world| {
         let config = tiny(&mut Random::new(9));
@@ -658,21 +662,21 @@ fn a_fetch_that_runs_while_segments_are_swapped_reads_one_or_the_other() {
             assert_eq!(reached, end);
         };
         let compaction = async {
-            while store.compact(world.wall_ms()).await.expect("nothing fails") {}
+            while store.compact(world.wall_ms()).await.expect("no faults are injected") {}
             assert!(store.stats().compactions > 0);
             assert!(store.stats().compact_out_bytes < store.stats().compact_in_bytes);
         };
         futures_lite::future::zip(readers, compaction).await;
         let rules = store.rules();
         for rule in [Rule::R4, Rule::R7, Rule::R8, Rule::R13, Rule::R14, Rule::R16] {
-            assert_eq!(rules[rule as usize], 0, "{rule:?} was taken for damage");
+            assert_eq!(rules[rule as usize], 0, "{rule:?} was applied although nothing is damaged");
         }
         model.check(&log, world.wall_ms()).await;
     })
-    .expect("it does not hang");
+    .expect("the simulation completes");
 }
 
-/// A batch of one record that says it is packed and is not, as only a client can make it.
+/// A one-record batch that claims to be compressed but is not, as a faulty client could send it.
 fn opaque(key: &[u8], now_ms: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(Some(key), Some(b"old"), &[], now_ms).unwrap();
@@ -684,7 +688,7 @@ fn opaque(key: &[u8], now_ms: i64) -> Vec<u8> {
     bytes
 }
 
-/// Whether the tombstone of a key is still there long after it expired.
+/// Whether a key's tombstone still exists long after it expired.
 fn tombstone_stays(behind_opaque: bool) -> bool {
     let sim = Sim::new(23);
     sim.disk(NodeId(0)).set_faults(DiskFaults::instant());
@@ -711,12 +715,12 @@ fn tombstone_stays(behind_opaque: bool) -> bool {
         let tombstone = append(&record(b"k", None)).await;
         let mut passes = 0;
         for round in 0..4_u8 {
-            // Enough that the segment before is sealed.
+            // Append enough to seal the previous segment.
             for at in 0..5_u8 {
                 append(&record(&[round, at], Some(&[b'.'; 3000]))).await;
             }
             store.flush().await.unwrap();
-            while store.compact(world.wall_ms()).await.expect("nothing fails") {
+            while store.compact(world.wall_ms()).await.expect("no faults are injected") {
                 passes += 1;
             }
             world.sleep(Duration::from_millis(2 * DELETE_RETENTION_MS.cast_unsigned())).await;
@@ -727,10 +731,10 @@ fn tombstone_stays(behind_opaque: bool) -> bool {
         assert_eq!(offsets.contains(&0), behind_opaque, "{offsets:?}");
         offsets.contains(&tombstone)
     })
-    .expect("it does not hang")
+    .expect("the simulation completes")
 }
 
-/// Where the batches that have records begin.
+/// The base offsets of the batches that contain records.
 async fn offsets_with_records(log: &Log) -> Vec<i64> {
     let (mut offsets, mut from) = (Vec::new(), 0);
     let end = log.log_end_offset().get();
@@ -747,6 +751,6 @@ async fn offsets_with_records(log: &Log) -> Vec<i64> {
 
 #[test]
 fn a_tombstone_behind_a_batch_that_cannot_be_unpacked_stays() {
-    assert!(tombstone_stays(true), "the value in the batch is the key's last word again");
-    assert!(!tombstone_stays(false), "an expired tombstone goes");
+    assert!(tombstone_stays(true), "the deleted value would reappear");
+    assert!(!tombstone_stays(false), "an expired tombstone is removed");
 }

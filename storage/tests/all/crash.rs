@@ -1,4 +1,4 @@
-//! Power cuts and kills at random moments, again and again: what was acknowledged is there.
+//! Repeated power losses and kills at random points. All acknowledged data must survive.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,24 +15,24 @@ use crate::model::{
 };
 use crate::planted;
 
-/// As many as there are at most.
+/// Maximum number of partitions in a run.
 pub const PARTITIONS: u8 = 6;
 
-/// Makes and checks crash images until `images` are done.
+/// Totals over all crash images of a test run.
 #[derive(Default)]
 struct Campaign {
-    /// How often each rule was applied to images as the crash left them.
+    /// How often each rule was applied to unmodified crash images.
     rules: [u64; Rule::ALL.len()],
-    /// And to those with damage made on purpose.
+    /// How often each rule was applied to images with injected damage.
     planted_rules: [u64; Rule::ALL.len()],
     images: u64,
-    /// Those of them with damage.
+    /// Number of images with injected damage.
     planted: u64,
     acked: u64,
 }
 
 impl Campaign {
-    /// Prints how often each rule was applied; every one of R1 to R17 must have been.
+    /// Prints how often each rule was applied, and asserts that each of R1 to R17 was.
     fn judge(&self) {
         println!("{} images, {} of them damaged on purpose", self.images, self.planted);
         println!("{} acknowledged batches, none lost by a crash", self.acked);
@@ -42,10 +42,11 @@ impl Campaign {
             println!("{:<4} | {crashes:>7} | {planted:>7}", format!("{rule:?}"));
         }
         assert!(self.acked > self.images, "the crashes came before anything was acknowledged");
-        assert_eq!(self.unmet(), None, "a rule was never met");
+        assert_eq!(self.unmet(), None, "a recovery rule was never exercised");
     }
 
-    /// A rule that should have been met by now. R5 takes thousands of images, and has a test of its own.
+    /// A rule that should have been exercised by now but was not. R5 needs thousands of images and
+    /// has its own test.
     fn unmet(&self) -> Option<Rule> {
         let is_due = |rule: &Rule| *rule != Rule::R24 && (*rule != Rule::R5 || images() >= 5_000);
         let count = |rule: Rule| self.rules[rule as usize] + self.planted_rules[rule as usize];
@@ -100,7 +101,7 @@ fn acknowledged_records_survive_every_crash() {
     campaign.judge();
 }
 
-/// One disk, a handful of crashes.
+/// Runs several crashes on one disk.
 fn run_seed(seed: u64, campaign: &mut Campaign) {
     let mut random = Random::new(seed);
     let config = tiny(&mut random);
@@ -127,17 +128,17 @@ fn run_seed(seed: u64, campaign: &mut Campaign) {
                 },
             )
         });
-        let rules = ended.expect("it does not hang");
+        let rules = ended.expect("the simulation completes");
         add(&mut campaign.rules, rules.unwrap_or_default());
         sim.kill(NodeId(0));
         let next = if random.chance(70) { disk.crash(random.next()) } else { disk.kill() };
         sim.set_disk(NodeId(0), next);
         trace(|| "crash".to_owned());
-        // Rules of sessions that were cut short are counted here.
+        // Count the image even if its session was interrupted.
         campaign.images += 1;
     }
     let disk = sim.disk(NodeId(0));
-    // A random generator of its own: the crashes of a seed stay what they were.
+    // Use a separate generator, so that injecting damage does not change the seed's crashes.
     let mut planting = Random::new(seed ^ 0x0070_6c61_6e74);
     for _ in 0..2 {
         if let Some(rules) = planted::recover(&disk, &model.borrow(), &config, &mut planting) {
@@ -146,18 +147,18 @@ fn run_seed(seed: u64, campaign: &mut Campaign) {
             campaign.planted += 1;
         }
     }
-    // One more start, with nothing going wrong, in which everything is looked at.
+    // A final start without faults, which checks everything.
     disk.set_faults(DiskFaults::instant());
     let (last_model, last_config) = (model.clone(), config);
     let rules = sim
         .run(async |world| {
-            let (store, report) = open(&world, &last_config).await.expect("it opens");
+            let (store, report) = open(&world, &last_config).await.expect("the store opens");
             let mut model = last_model.borrow().clone();
             model.check(&store, &report).await;
-            store.close().await.expect("nothing fails");
+            store.close().await.expect("no faults are injected");
             report.rules
         })
-        .expect("it does not hang");
+        .expect("the simulation completes");
     add(&mut campaign.rules, rules);
     campaign.acked += model.borrow().acked;
 }
@@ -168,14 +169,14 @@ fn trace(text: impl FnOnce() -> String) {
     }
 }
 
-/// From start to crash or clean stop.
+/// Runs one session, from opening the store until a crash or clean shutdown.
 async fn session(
     world: &World,
     config: &StoreConfig,
     model: &Rc<RefCell<Model>>,
     random: &mut Random,
 ) -> [u32; Rule::ALL.len()] {
-    let (store, report) = open(world, config).await.expect("it opens");
+    let (store, report) = open(world, config).await.expect("the store opens");
     trace(|| format!("opened {report:?}"));
     {
         let mut checked = model.borrow().clone();
@@ -187,7 +188,7 @@ async fn session(
         step(&store, world, model, random).await;
     }
     if random.chance(50) {
-        store.close().await.expect("nothing fails");
+        store.close().await.expect("no faults are injected");
         let newest = store.newest_ticket();
         model.borrow_mut().ack(newest);
     }
@@ -199,7 +200,7 @@ async fn step(store: &Store, world: &World, model: &Rc<RefCell<Model>>, random: 
     step_with(number, store, world, model, random).await;
 }
 
-/// Does something with one partition, or with the whole store.
+/// Performs a random operation on one partition or on the whole store.
 pub async fn step_with(
     number: u8,
     store: &Store,
@@ -212,7 +213,7 @@ pub async fn step_with(
         0..70 => append_some(store, model, random, number),
         70..80 => {
             let ticket = store.newest_ticket();
-            store.durable(ticket).await.expect("nothing fails");
+            store.durable(ticket).await.expect("no faults are injected");
             trace(|| format!("durable {ticket:?}"));
             model.borrow_mut().ack(ticket);
         }
@@ -234,7 +235,7 @@ pub async fn step_with(
                 log.trim(protocol::offset::Offset::new(to).unwrap()).expect("inside the log")
             };
             if random.chance(50) {
-                store.durable(trimmed).await.expect("nothing fails");
+                store.durable(trimmed).await.expect("no faults are injected");
                 let mut model = model.borrow_mut();
                 model.ack(trimmed);
                 let known = model.logs.get_mut(&id).expect("every log has a model");
@@ -242,10 +243,10 @@ pub async fn step_with(
             }
         }
         92..94 => {
-            store.tick(world.wall_ms()).await.expect("nothing fails");
+            store.tick(world.wall_ms()).await.expect("no faults are injected");
         }
         94..96 => {
-            store.flush().await.expect("nothing fails");
+            store.flush().await.expect("no faults are injected");
         }
         96 => delete(store, model, number).await,
         _ => world.sleep(std::time::Duration::from_millis(random.below(60))).await,
@@ -259,12 +260,12 @@ async fn delete(store: &Store, model: &Rc<RefCell<Model>>, number: u8) {
     }
     model.borrow_mut().logs.get_mut(&id).expect("every log has a model").delete_asked = true;
     trace(|| format!("delete {id}"));
-    store.delete(id).await.expect("it is there");
+    store.delete(id).await.expect("the log exists");
     trace(|| format!("deleted {id}"));
     let mut model = model.borrow_mut();
     let newest = model.logs.remove(&id);
     drop(newest);
-    // From now on it must not come back; its number may be used anew.
+    // The log must not reappear from now on, but its partition may be created again.
 }
 
 fn append_some(store: &Store, model: &Rc<RefCell<Model>>, random: &mut Random, number: u8) {
@@ -281,7 +282,7 @@ fn append_some(store: &Store, model: &Rc<RefCell<Model>>, random: &mut Random, n
                     trace(|| format!("create {id} {:?}", log.last_ticket()));
                     log
                 }
-                // Its files are still being removed.
+                // The previous log's files are still being removed.
                 Err(StoreError::Exists) => return,
                 Err(error) => panic!("{error}"),
             }

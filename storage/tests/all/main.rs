@@ -1,4 +1,5 @@
-//! The store against a model, on a disk that crashes, lies and fills up, and on a real one.
+//! Model-based tests of the store on a simulated disk with crashes, corruption and space limits,
+//! and on a real disk.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,

@@ -1,4 +1,5 @@
-//! What a store must hold, kept beside it: every batch with its bytes, and which were acknowledged.
+//! A model of what a store must contain: every batch with its bytes, and whether it was
+//! acknowledged.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use storage::{
     ReadError, ReadLimit, RecoveryReport, Store, StoreConfig, Ticket, Tuning,
 };
 
-/// A small generator of our own: tests must not change when a library does.
+/// A small random generator of our own, so that library updates do not change the tests.
 #[derive(Clone)]
 pub struct Random(u64);
 
@@ -38,7 +39,8 @@ impl Random {
     }
 }
 
-/// Files of a few blocks, so that rings lap, segments roll and chunks fill all the time.
+/// A configuration with tiny sizes, so that the ring wraps, segments roll and chunks fill
+/// constantly.
 pub fn tiny(random: &mut Random) -> StoreConfig {
     let mut config = StoreConfig::new("/data", ShardId(0));
     let groups_in_flight = 1 + random.below(4) as usize;
@@ -59,7 +61,7 @@ pub fn tiny(random: &mut Random) -> StoreConfig {
     config.unflushed_bytes = (64 << 10) << random.below(3);
     config.request_bytes = 16 << 10;
     config.open_files_max = 1 + random.below(8) as usize;
-    // Each tick looks at every limit.
+    // Apply all retention limits on every tick.
     config.retention_interval = Duration::ZERO;
     config
 }
@@ -83,7 +85,7 @@ pub fn partition(number: u8) -> TopicPartition {
     }
 }
 
-/// A batch of `records` records with `bytes` bytes each, recognisable by `mark`.
+/// A batch of `records` records of `bytes` bytes each, whose contents are derived from `mark`.
 pub fn batch(
     mark: u64,
     records: usize,
@@ -128,15 +130,15 @@ pub fn append_at(log: &Log, bytes: &[u8], now_ms: i64) -> Result<Appended, Appen
     Received::new(0, [bytes]).append(0, log, context)
 }
 
-/// Batches in the memory they were received in, where a log keeps large ones.
+/// Batches in an aligned receive buffer, in which a log can keep large ones without copying.
 pub struct Received {
     memory: Bytes,
-    /// Where each begins, and the last one's end.
+    /// The start of each batch, followed by the end of the last one.
     bounds: Vec<usize>,
 }
 
 impl Received {
-    /// One behind the other, the first one `start` bytes behind a block boundary.
+    /// Places the batches consecutively, starting `start` bytes after a block boundary.
     pub fn new<'a>(start: usize, batches: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let (mut bytes, mut bounds) = (vec![0; start], vec![start]);
         for batch in batches {
@@ -161,7 +163,7 @@ impl Received {
         log.append_received(&batch.check().unwrap(), context, Some(&self.memory))
     }
 
-    /// Whether these bytes are its own, not a copy.
+    /// Whether `slice` points into this buffer.
     pub fn has(&self, slice: &[u8]) -> bool {
         self.memory.as_ptr_range().contains(&slice.as_ptr())
     }
@@ -181,7 +183,7 @@ pub struct ModelBatch {
     pub bytes: Rc<Vec<u8>>,
     pub ticket: Ticket,
     pub acked: bool,
-    /// The bytes as sent, to send them again.
+    /// The bytes as sent, for resending.
     pub sent: Rc<Vec<u8>>,
     pub producer: bool,
 }
@@ -193,7 +195,7 @@ pub struct ModelLog {
     pub delete_asked: bool,
     pub delete_acked: bool,
     pub batches: Vec<ModelBatch>,
-    /// The largest log start asked for, and the largest acknowledged.
+    /// The highest requested log start offset, and the highest acknowledged one.
     pub trim_asked: i64,
     pub trim_acked: i64,
     pub sequence: i32,
@@ -216,7 +218,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// Everything up to the ticket is durable.
+    /// Marks everything up to the ticket as acknowledged.
     pub fn ack(&mut self, ticket: Ticket) {
         for log in self.logs.values_mut() {
             if log.created.is_some_and(|it| it <= ticket) {
@@ -231,8 +233,8 @@ impl Model {
         }
     }
 
-    /// Compares a recovered store with what was promised, and forgets what was not kept because it
-    /// was not promised.
+    /// Checks that a recovered store contains all acknowledged data, and removes lost
+    /// unacknowledged data from the model.
     pub async fn check(&mut self, store: &Store, report: &RecoveryReport) {
         assert!(report.lost.is_empty(), "offsets are lost: {:?}", report.lost);
         let mut gone = Vec::new();
@@ -264,7 +266,7 @@ impl Model {
             let start = log.log_start_offset().get();
             assert!(
                 (model.trim_acked..=model.trim_asked.max(model.trim_acked)).contains(&start),
-                "{partition} starts at {start}, acknowledged {}, asked {}",
+                "{partition} starts at {start}, acknowledged {}, requested {}",
                 model.trim_acked,
                 model.trim_asked
             );
@@ -279,7 +281,7 @@ impl Model {
             self.logs.remove(&partition);
         }
         for log in store.logs() {
-            assert!(self.logs.contains_key(&log.partition()), "{} was never made", log.partition());
+            assert!(self.logs.contains_key(&log.partition()), "{} was never created", log.partition());
         }
     }
 }
@@ -295,7 +297,7 @@ pub async fn read_all(log: &Log, model: &ModelLog) {
             Ok(outcome) => outcome,
             Err(error) => panic!("{} at {from}: {error}", log.partition()),
         };
-        assert!(outcome.next > from, "{} stands still at {from} of {end}", log.partition());
+        assert!(outcome.next > from, "{} makes no progress at {from} of {end}", log.partition());
         let mut bytes: Vec<u8> = Vec::new();
         outcome.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
         assert_eq!(bytes.len(), outcome.bytes);
@@ -317,11 +319,11 @@ pub async fn read_all(log: &Log, model: &ModelLog) {
     assert_eq!(at, model.batches.len());
 }
 
-/// What an idempotent producer sent last is recognised.
+/// Checks that the idempotent producer's last batch is detected as a duplicate.
 pub fn check_producer(log: &Log, model: &mut ModelLog) {
     let last = model.batches.iter().rev().find(|it| it.producer);
     if let Some(last) = last {
-        let again = append(log, &last.sent).expect("a duplicate is answered");
+        let again = append(log, &last.sent).expect("a duplicate is accepted");
         assert!(again.duplicate, "{}: offset {} was appended twice", log.partition(), last.base);
         assert_eq!(again.base_offset.get(), last.base);
         let header = protocol::batch::BatchHeader::peek(&last.sent).unwrap();
@@ -331,7 +333,7 @@ pub fn check_producer(log: &Log, model: &mut ModelLog) {
     }
 }
 
-/// Compares what is read at a random place.
+/// Reads at a random offset and compares the result with the model.
 pub async fn read_somewhere(log: &Log, model: &ModelLog, random: &mut Random) {
     let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
     if end <= start {
@@ -345,7 +347,7 @@ pub async fn read_somewhere(log: &Log, model: &ModelLog, random: &mut Random) {
     };
     let outcome = match log.read(Offset::new(from).unwrap(), limit).await {
         Ok(outcome) => outcome,
-        // Retention and deletion run beside it.
+        // Retention and deletion run concurrently.
         Err(ReadError::OutOfRange { .. } | ReadError::Deleted) => return,
         Err(error) => panic!("{} at {from}: {error}", log.partition()),
     };

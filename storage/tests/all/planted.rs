@@ -1,5 +1,5 @@
-//! Damage made on purpose in a crash image, one kind each, so that every recovery rule is met: what is
-//! read is what was written, and what must not cost anything costs nothing.
+//! Injects one kind of damage at a time into crash images, to exercise every recovery rule. Reads
+//! must return only data that was written, and harmless damage must lose nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::model::{Model, ModelLog, Random, open};
 
 const BLOCK: usize = 4096;
 
-/// What is done to an image.
+/// The kind of damage to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
     RingFlip,
@@ -55,7 +55,7 @@ const ALL: [Damage; 16] = [
 ];
 
 impl Damage {
-    /// Whether every acknowledged record must be readable all the same.
+    /// Whether all acknowledged records must remain readable despite this damage.
     fn is_harmless(self) -> bool {
         match self {
             Self::SuperblockFlip
@@ -78,8 +78,8 @@ impl Damage {
     }
 }
 
-/// Damages a copy of an image and recovers it. Gives which rules were applied; nothing if the image
-/// has nothing that could be damaged like that.
+/// Damages a copy of an image and recovers it. Returns the rule counts, or `None` if this kind of
+/// damage does not apply to the image.
 pub fn recover(
     image: &SimDisk,
     model: &Model,
@@ -103,14 +103,14 @@ pub fn recover(
         let broken: Vec<_> = offline.map(|log| directory(log.partition())).collect();
         assert!(!damage.is_harmless() || report.lost.is_empty(), "{damage:?}: {:?}", report.lost);
         let is_noticed = damage != Damage::RingZeros || report.lost_groups.is_some();
-        assert!(is_noticed, "nobody notices what a ring file lost: {report:?}");
+        assert!(is_noticed, "a zeroed ring file was not reported: {report:?}");
         let mut swept = [0; Rule::ALL.len()];
         if damage == Damage::StrangePartition {
             let known = store.logs().iter().map(Log::partition).collect();
-            let moved = DataDir::sweep(&world, &config.dir, &known).await.expect("it can move");
+            let moved = DataDir::sweep(&world, &config.dir, &known).await.expect("the sweep succeeds");
             swept[Rule::R15 as usize] = moved.strays;
             swept[Rule::R14 as usize] = moved.lost;
-            assert!(moved.strays > 0, "nothing was set aside");
+            assert!(moved.strays > 0, "nothing was moved to .stray");
         }
         for (partition, known) in &model.logs {
             let Some(log) = store.log(*partition) else {
@@ -120,7 +120,7 @@ pub fn recover(
             };
             let fits = damage != Damage::CheckpointEpochAhead || log.check_epoch(LeaderEpoch::ZERO);
             assert_eq!(log.is_offline(), !fits || log.log_end_offset() < log.log_start_offset());
-            // Without the groups that say so, nobody knows that a log was deleted and made anew.
+            // If groups were lost, a deletion and recreation of the log may have gone unnoticed.
             let strict = report.lost_groups.is_none();
             read(&log, known, damage, strict).await;
         }
@@ -132,8 +132,8 @@ pub fn recover(
     });
     let (rules, broken) = recovered.unwrap_or_else(|stuck| panic!("{damage:?}: {stuck:?}"));
     if damage == Damage::CheckpointStart && rules[Rule::R12 as usize] > 0 {
-        // Segments go where a partition was deleted, and where one was made after the checkpoint
-        // and trimmed: the journal says so.
+        // Check only the offline logs. Others may legitimately lose segments through a journaled
+        // deletion or trim.
         let kept = |segment: &&PathBuf| broken.iter().any(|dir| segment.starts_with(dir));
         for segment in segments.iter().filter(kept) {
             assert!(disk.peek(segment).is_some(), "{} was deleted", segment.display());
@@ -142,15 +142,16 @@ pub fn recover(
     Some(rules)
 }
 
-/// Whatever is lost, the store goes on.
+/// Checks that the store keeps working, whatever was lost.
 async fn finish(store: &Store, damage: Damage) {
     if damage != Damage::CheckpointStart {
-        store.tick(1_700_000_000_000).await.expect("nothing fails");
+        store.tick(1_700_000_000_000).await.expect("no faults are injected");
     }
-    store.close().await.expect("nothing fails");
+    store.close().await.expect("no faults are injected");
 }
 
-/// Reads all there is. Every batch is one that was sent, at its offset; what is lost is said.
+/// Reads the whole log. Every batch must match the one sent at its offset, and losses must be
+/// reported.
 async fn read(log: &Log, known: &ModelLog, damage: Damage, strict: bool) {
     let (mut from, end) = (log.log_start_offset(), log.log_end_offset());
     let mut told = Vec::new();
@@ -158,7 +159,7 @@ async fn read(log: &Log, known: &ModelLog, damage: Damage, strict: bool) {
         let limit = ReadLimit { max_bytes: 10_000, end, at_least_one: true };
         match log.read(from, limit).await {
             Ok(outcome) => {
-                assert!(outcome.next > from, "{damage:?}: stands still at {from} of {end}");
+                assert!(outcome.next > from, "{damage:?}: no progress at {from} of {end}");
                 let mut bytes = Vec::new();
                 outcome.slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
                 let mut rest = &bytes[..];
@@ -188,7 +189,7 @@ async fn read(log: &Log, known: &ModelLog, damage: Damage, strict: bool) {
     assert!(kept || !damage.is_harmless(), "{damage:?}: {} ends early", log.partition());
 }
 
-/// Where a partition's files are.
+/// The directory of a partition.
 fn directory(partition: TopicPartition) -> PathBuf {
     let id = partition.topic.get().map(|byte| format!("{byte:02x}")).concat();
     let topic = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-");
@@ -214,7 +215,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap())
 }
 
-/// Puts a checksum over `bytes`, computed with its own field zero.
+/// Stores the checksum of `bytes` at offset `at`, computing it with that field zeroed.
 fn sign(bytes: &mut [u8], at: usize) {
     bytes[at..at + 4].fill(0);
     let crc = crc32c(bytes);
@@ -308,7 +309,7 @@ fn plant(damage: Damage, disk: &SimDisk, random: &mut Random) -> Option<()> {
     }
 }
 
-/// A ring file, and where the groups in it begin.
+/// Picks a ring file and returns the positions of its groups.
 fn ring_groups(disk: &SimDisk, random: &mut Random) -> Option<(PathBuf, Vec<usize>)> {
     let rings: Vec<PathBuf> = disk.files().into_iter().filter(|it| is_ring(it)).collect();
     let ring = pick(random, &rings)?.clone();
@@ -322,7 +323,7 @@ fn is_ring(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("ring-"))
 }
 
-/// An index file that has a page.
+/// Picks an index file that has at least one page.
 fn an_index(disk: &SimDisk, random: &mut Random) -> Option<(PathBuf, Vec<u8>)> {
     let indexes = files(disk, "index").into_iter();
     let indexes = indexes.filter_map(|path| Some((disk.peek(&path)?, path)));
@@ -339,7 +340,8 @@ fn end_of(record: &[u8]) -> i64 {
     i64::from_le_bytes(record[48..56].try_into().unwrap())
 }
 
-/// Changes every record of a live log in every checkpoint, with true checksums (docs/format.md 4).
+/// Applies `change` to each live log's record in every checkpoint, and recomputes the checksums
+/// (`docs/format.md` 4).
 fn patch_checkpoints(disk: &SimDisk, change: impl Fn(&mut [u8])) -> Option<()> {
     let mut changed = None;
     for path in [files(disk, "a"), files(disk, "b")].concat() {

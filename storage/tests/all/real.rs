@@ -1,4 +1,4 @@
-//! The same on a real disk.
+//! A round trip through the store on a real disk.
 
 use protocol::epoch::LeaderEpoch;
 use protocol::offset::Offset;

@@ -1,5 +1,5 @@
-//! Copies of other logs: offsets and epochs that come from elsewhere, tails that are cut off, logs that
-//! begin anew; cut off and killed at any moment, and compared with a model.
+//! Model-based tests of follower logs: replicated offsets and epochs, truncation, and restarts at a
+//! new offset, with kills and power losses at random points.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::model::{Random, Received, batch_at, open, partition, tiny};
 
 const LOGS: u8 = 3;
 const PRODUCERS: u64 = 3;
-/// A producer has no more batches under way, so no more of them are ever cut off.
+/// Maximum batches in flight per producer, and therefore the most that are ever truncated.
 const UNDER_WAY: usize = 5;
 const NOW_MS: i64 = 1_700_000_000_000;
 
@@ -36,48 +36,48 @@ struct Copied {
     producer: Option<i64>,
 }
 
-/// What is being cut off.
+/// A truncation that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cut {
     To {
         end: i64,
     },
-    /// With so many producers that the copied log knows.
+    /// Empties the log and restarts it with the state of `producers` producers.
     All {
         start: i64,
         producers: usize,
     },
 }
 
-/// What a copy must hold.
+/// What a replica must contain.
 #[derive(Clone, Default)]
 struct Model {
     start: i64,
-    /// Where the log was last cut off or began anew.
+    /// The offset of the last truncation or restart.
     floor: i64,
     batches: Vec<Copied>,
     epoch: i32,
-    /// What each producer sends next, and how many of its batches may still be cut off.
+    /// Each producer's next sequence, and how many of its batches may still be truncated.
     producers: BTreeMap<i64, (i32, usize)>,
     cut: Option<Cut>,
-    /// A log start that may or may not be durable.
+    /// A requested log start offset that may not be durable yet.
     trim: Option<i64>,
 }
 
-/// How often what happened.
+/// How often each situation occurred.
 #[derive(Clone, Copy, Default, Debug)]
 struct Seen {
     images: u64,
     cuts: u64,
-    /// Images that a crash left in the middle of a cut: those on which the log was as before,
+    /// Crashes during a truncation that left the log unchanged.
     undone: u64,
-    /// and as it was to be.
+    /// Crashes during a truncation that left it applied.
     done: u64,
     begun_anew: u64,
-    /// Logs that a crash left in the middle of that, with the producers that they were told.
+    /// Crashes during a restart that left it applied, including the transferred producer state.
     handed_over: u64,
     gaps: u64,
-    /// Records of an older epoch than one that began here and wrote nothing.
+    /// Records with an older epoch than one that this replica started without writing.
     older: u64,
     inside: u64,
 }
@@ -98,7 +98,7 @@ impl Model {
         self.batches.iter_mut().filter(|it| it.ticket <= ticket).for_each(|it| it.acked = true);
     }
 
-    /// Where the log ends if it is cut at `to`: a batch goes as a whole.
+    /// The log end after truncating to `to`. A batch is removed as a whole.
     fn end_of_cut(&self, to: i64) -> i64 {
         let first = self.batches.iter().find(|it| it.next > to);
         first.map_or(to, |it| it.base.min(to))
@@ -118,7 +118,7 @@ impl Model {
             Cut::All { start, producers } => {
                 let mut known = std::mem::take(&mut self.producers);
                 known.retain(|_, _| producers > 0);
-                // What they wrote before cannot be cut off any more.
+                // The producers' earlier batches can no longer be truncated.
                 known.values_mut().for_each(|it| it.1 = 0);
                 let epoch = self.epoch;
                 *self = Self { epoch, start, floor: start, producers: known, ..Self::default() };
@@ -126,7 +126,8 @@ impl Model {
         }
     }
 
-    /// Compares a recovered log, and takes over which of what was in doubt has happened.
+    /// Checks a recovered log, and updates the model with the outcome of the operations that were
+    /// in progress.
     async fn recover(&mut self, log: &Log, seen: &mut Seen) {
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         trace(|| format!("{}: recovered {start}..{end}", log.partition()));
@@ -158,7 +159,7 @@ impl Model {
                 *producer = (header.base_sequence(), producer.1.saturating_sub(1));
             }
         }
-        assert_eq!(self.end(), end, "it ends inside a batch or beyond what came");
+        assert_eq!(self.end(), end, "the log ends inside a batch or beyond what was appended");
         if let Some(asked) = self.trim.take()
             && start == asked
         {
@@ -171,7 +172,7 @@ impl Model {
         self.compare(log).await;
     }
 
-    /// Everything that can be asked of the log.
+    /// Compares the log's data, timestamps, epochs and producers with the model.
     async fn compare(&self, log: &Log) {
         assert!(log.lost().is_empty(), "{:?}", log.lost());
         let kept: Vec<&Copied> = self.batches.iter().filter(|it| it.next > self.start).collect();
@@ -192,7 +193,7 @@ impl Model {
                 rest = &rest[kept[at].bytes.len()..];
                 at += 1;
             }
-            // Offsets that were left out may be skipped.
+            // Offset gaps may be skipped.
             let beyond = kept.get(at).map_or(self.end(), |it| it.base);
             assert!((kept[at - 1].next..=beyond).contains(&outcome.next.get()));
             from = outcome.next;
@@ -200,7 +201,7 @@ impl Model {
         assert_eq!(at, kept.len(), "the log ends early");
         let newest = kept.iter().map(|it| header(it).max_timestamp()).max();
         let (timestamp, offset) = log.max_timestamp().unzip();
-        // Whole segments are forgotten, so older ones may still count.
+        // Only whole segments are deleted, so batches below the log start may still contribute.
         assert!(timestamp >= newest, "{timestamp:?} {newest:?}");
         if timestamp == newest && newest.is_some() {
             let mut have_it =
@@ -225,7 +226,7 @@ impl Model {
             let next = self.batches.iter().find(|it| it.epoch > batch.epoch);
             let most = next.map_or(log.log_end_offset().get(), |it| it.base);
             let found = log.epoch_end(LeaderEpoch::new(batch.epoch).unwrap());
-            let (epoch, end) = found.expect("it wrote here");
+            let (epoch, end) = found.expect("the epoch has records in this log");
             assert_eq!(epoch.get(), batch.epoch);
             let last = self.batches.iter().rev().find(|it| it.epoch == batch.epoch).unwrap();
             assert!((last.next..=most).contains(&end.get()), "{end} of {epoch}");
@@ -283,7 +284,7 @@ fn copies_are_cut_back_and_survive_every_crash() {
     println!("{seen:?}");
     let Seen { cuts, undone, done, begun_anew, handed_over, gaps, older, inside, .. } = seen;
     for count in [cuts, undone, done, begun_anew, handed_over, gaps, older, inside] {
-        assert!(count > 0, "something never happened");
+        assert!(count > 0, "a situation was never exercised");
     }
 }
 
@@ -304,7 +305,7 @@ fn run_seed(seed: u64, seen: &mut Seen) {
         let session = async move |world: World| {
             or(halted.halted(), session(&world, &run_config, &run_models, &mut run_random)).await;
         };
-        sim.run(session).expect("it does not hang");
+        sim.run(session).expect("the simulation completes");
         sim.kill(NodeId(0));
         let next = if random.chance(70) { disk.crash(random.next()) } else { disk.kill() };
         sim.set_disk(NodeId(0), next);
@@ -314,9 +315,9 @@ fn run_seed(seed: u64, seen: &mut Seen) {
     let last = models.clone();
     let end = async |world: World| {
         let store = recover(&world, &config, &last).await;
-        store.close().await.expect("nothing fails");
+        store.close().await.expect("no faults are injected");
     };
-    sim.run(end).expect("it does not hang");
+    sim.run(end).expect("the simulation completes");
     let found = models.borrow().seen;
     seen.cuts += found.cuts;
     seen.undone += found.undone;
@@ -328,9 +329,9 @@ fn run_seed(seed: u64, seen: &mut Seen) {
     seen.inside += found.inside;
 }
 
-/// Opens the store and compares it.
+/// Opens the store and compares it with the models.
 async fn recover(world: &World, config: &StoreConfig, models: &RefCell<Models>) -> Store {
-    let (store, report) = open(world, config).await.expect("it opens");
+    let (store, report) = open(world, config).await.expect("the store opens");
     assert!(report.lost.is_empty(), "{:?}", report.lost);
     let mut checked = models.borrow().clone();
     for number in 0..LOGS {
@@ -341,7 +342,7 @@ async fn recover(world: &World, config: &StoreConfig, models: &RefCell<Models>) 
                 assert!(model.batches.iter().all(|it| !it.acked), "{number} is gone");
                 checked.logs.remove(&number);
             }
-            (Some(_), None) => panic!("{number} was never made"),
+            (Some(_), None) => panic!("{number} was never created"),
         }
     }
     *models.borrow_mut() = checked;
@@ -360,7 +361,7 @@ async fn session(
         step(&store, world, models, random).await;
     }
     if random.chance(50) {
-        store.close().await.expect("nothing fails");
+        store.close().await.expect("no faults are injected");
         let newest = store.newest_ticket();
         models.borrow_mut().logs.values_mut().for_each(|it| it.ack(newest));
     }
@@ -371,14 +372,14 @@ async fn step(store: &Store, world: &World, models: &Rc<RefCell<Models>>, random
     let Some(log) = store.log(partition(number)) else {
         models.borrow_mut().logs.insert(number, Model::default());
         let log = store.create(partition(number), settings(random), LeaderEpoch::ZERO).await;
-        log.expect("it is not there");
+        log.expect("the log does not exist yet");
         return;
     };
     match random.below(100) {
         0..64 => append_some(&log, models, random, number),
         64..72 => {
             let ticket = store.newest_ticket();
-            store.durable(ticket).await.expect("nothing fails");
+            store.durable(ticket).await.expect("no faults are injected");
             models.borrow_mut().logs.values_mut().for_each(|it| it.ack(ticket));
         }
         72..82 => cut(store, &log, models, random, number).await,
@@ -393,18 +394,18 @@ async fn step(store: &Store, world: &World, models: &Rc<RefCell<Models>>, random
                 + random.below(1 + (durable - log.log_start_offset().get()) as u64) as i64;
             models.borrow_mut().logs.get_mut(&number).unwrap().trim = Some(to);
             let ticket = log.trim(Offset::new(to).unwrap()).expect("inside the log");
-            store.durable(ticket).await.expect("nothing fails");
+            store.durable(ticket).await.expect("no faults are injected");
             let mut models = models.borrow_mut();
             let model = models.logs.get_mut(&number).unwrap();
             (model.start, model.trim) = (to, None);
             models.logs.values_mut().for_each(|it| it.ack(ticket));
         }
-        92..94 => store.tick(world.wall_ms()).await.expect("nothing fails"),
-        94..96 => store.flush().await.expect("nothing fails"),
+        92..94 => store.tick(world.wall_ms()).await.expect("no faults are injected"),
+        94..96 => store.flush().await.expect("no faults are injected"),
         96..98 => {
-            // It leads for a while, and nobody appends anything.
+            // Become leader for an epoch without appending anything.
             let newer = models.borrow().logs[&number].epoch + 1 + random.below(3) as i32;
-            log.start_epoch(LeaderEpoch::new(newer).unwrap()).expect("nothing fails");
+            log.start_epoch(LeaderEpoch::new(newer).unwrap()).expect("no faults are injected");
         }
         _ => world.sleep(Duration::from_millis(random.below(60))).await,
     }
@@ -453,12 +454,12 @@ fn append_some(log: &Log, models: &RefCell<Models>, random: &mut Random, number:
 struct Draft {
     base: i64,
     records: usize,
-    /// Who wrote it, and its first sequence number.
+    /// The producer id and first sequence number.
     producer: Option<(i64, i32)>,
     sent: Vec<u8>,
 }
 
-/// What comes in one answer: up to four batches, one behind the other.
+/// Generates the batches of one fetch response: up to four consecutive ones.
 fn draft_run(model: &Model, mark: &mut u64, random: &mut Random) -> Vec<Draft> {
     let mut sequences: BTreeMap<i64, i32> =
         model.producers.iter().map(|(id, producer)| (*id, producer.0)).collect();
@@ -490,7 +491,7 @@ fn draft_run(model: &Model, mark: &mut u64, random: &mut Random) -> Vec<Draft> {
     run
 }
 
-/// Cuts off a tail: no more of any producer than it can have under way.
+/// Truncates the log's tail, removing no more of any producer's batches than it can have in flight.
 async fn cut(store: &Store, log: &Log, models: &RefCell<Models>, random: &mut Random, number: u8) {
     let (to, end) = {
         let models = &mut *models.borrow_mut();
@@ -514,7 +515,7 @@ async fn cut(store: &Store, log: &Log, models: &RefCell<Models>, random: &mut Ra
         model.cut = Some(Cut::To { end });
         (to, end)
     };
-    trace(|| format!("{number}: cut at {to}, ends at {end}"));
+    trace(|| format!("{number}: truncate at {to}, ends at {end}"));
     match log.truncate(Offset::new(to).unwrap()).await {
         Ok(()) => {}
         Err(error) => panic!("{error}: {:?}", store.fenced()),
@@ -543,15 +544,15 @@ async fn begin_anew(log: &Log, models: &RefCell<Models>, random: &mut Random, nu
         if (model.start, model.end()) == (start, start) {
             return;
         }
-        // Its leader has the same log, but not its beginning any more.
+        // The leader has the same log, but has deleted its beginning.
         let told = goes_up && random.chance(70);
         (start, if told { log.producers_before(Offset::new(start).unwrap()) } else { Vec::new() })
     };
     let producers = if told.is_empty() { 0 } else { log.producers().len() };
     let cut = Cut::All { start, producers };
     models.borrow_mut().logs.get_mut(&number).unwrap().cut = Some(cut);
-    trace(|| format!("{number}: begins anew at {start} with {producers} producers"));
-    log.start_copy(Offset::new(start).unwrap(), &told).await.expect("nothing fails");
+    trace(|| format!("{number}: restarts at {start} with {producers} producers"));
+    log.start_copy(Offset::new(start).unwrap(), &told).await.expect("no faults are injected");
     assert_eq!(log.producers().len(), producers);
     let models = &mut *models.borrow_mut();
     let model = models.logs.get_mut(&number).unwrap();
@@ -640,10 +641,11 @@ fn a_run_of_large_batches_stays_in_the_memory_it_came_in() {
         let found = log.read(Offset::ZERO, limit).await.unwrap();
         let copied: usize =
             found.slices.iter().filter(|it| !received.has(it)).map(|it| it.len()).sum();
-        // A batch's first block has the stamped header, and its last one may be the next one's first.
+        // Only two blocks per batch are copied: the first has the stamped header, and the last may
+        // be shared with the next batch.
         assert!(copied <= run.len() * 2 * runtime::BLOCK_BYTES, "{copied} bytes were copied");
         let bytes: Vec<u8> = found.slices.iter().flat_map(|it| it.to_vec()).collect();
-        assert!(bytes == run.concat(), "it reads differently");
+        assert!(bytes == run.concat(), "the data read differs");
     });
     outcome.unwrap();
 }

@@ -1,4 +1,5 @@
-//! Directories that are opened with another number of shards each time, and crash at any moment of it.
+//! Opens directories with a different shard count each time, and crashes at random points of the
+//! change.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,15 +16,15 @@ use crate::model::{Model, Random, append, batch, identity, partition, small_segm
 
 const SHARDS_MAX: u64 = 4;
 
-/// Lives of a directory; each has some crashes.
+/// Number of seeds. Each runs one directory through several crashes.
 const LIVES: u64 = 250;
 
-/// Where a partition belongs if there are so many shards.
+/// The shard that owns a partition when there are `shards` shards.
 fn home(id: TopicPartition, shards: u32) -> u32 {
     (u32::from(id.topic.get()[0]) + id.index.get().unsigned_abs()) % shards
 }
 
-/// Opens the directory for so many shards, whatever it had before.
+/// Opens all stores of the directory with `shards` shards, changing its shard count if needed.
 async fn open_all(
     world: &World,
     config: &StoreConfig,
@@ -43,10 +44,10 @@ async fn open_all(
     Ok((stores, changed))
 }
 
-/// What each shard must hold; all of it, after a start with another number of them.
+/// One model per shard.
 type Models = Vec<Rc<RefCell<Model>>>;
 
-/// Compares all stores with what the journals before had to hold.
+/// Redistributes the models over the current shards and checks each store against its model.
 async fn check(stores: &[(Store, RecoveryReport)], models: &Models) -> Models {
     let mut all = Model::default();
     for model in models {
@@ -61,7 +62,7 @@ async fn check(stores: &[(Store, RecoveryReport)], models: &Models) -> Models {
         let logs = all.logs.extract_if(.., |id, _| here(id)).collect();
         let acked = if at == 0 { all.acked } else { 0 };
         let mut model = Model { logs, acked, next_mark: all.next_mark };
-        // It finds what is missing, and what is there and belongs to another shard.
+        // This detects both missing logs and logs on the wrong shard.
         model.check(store, report).await;
         checked.push(Rc::new(RefCell::new(model)));
     }
@@ -89,12 +90,12 @@ fn acknowledged_records_survive_every_crash_while_the_number_of_shards_changes()
         changes += changes_here;
         cut_short += cut_here;
     }
-    println!("{acked} acknowledged batches, {changes} changes, {cut_short} starts cut short");
+    println!("{acked} acknowledged batches, {changes} changes, {cut_short} interrupted starts");
     assert!(acked > 0 && (changes > 0 || cut_short > 0));
 }
 
-/// Gives how many batches were acknowledged, how often the number of shards changed, and how many
-/// starts the crash came into.
+/// Runs one seed. Returns the number of acknowledged batches, of shard count changes, and of starts
+/// that a crash interrupted.
 fn live(seed: u64) -> (u64, u32, u32) {
     let mut random = Random::new(seed ^ 0x0073_6861_7264);
     let config = tiny(&mut random);
@@ -117,7 +118,7 @@ fn live(seed: u64) -> (u64, u32, u32) {
         let ended = sim.run(|world| {
             or(halted_by(halted), async move {
                 let (stores, changed) =
-                    open_all(&world, &run_config, shards).await.expect("it opens");
+                    open_all(&world, &run_config, shards).await.expect("the stores open");
                 let known = run_models.borrow().clone();
                 let checked = check(&stores, &known).await;
                 *run_models.borrow_mut() = checked.clone();
@@ -129,7 +130,7 @@ fn live(seed: u64) -> (u64, u32, u32) {
                 }
             })
         });
-        ended.expect("it does not hang");
+        ended.expect("the simulation completes");
         sim.kill(NodeId(0));
         let next = if random.chance(70) { disk.crash(random.next()) } else { disk.kill() };
         sim.set_disk(NodeId(0), next);
@@ -143,7 +144,7 @@ async fn halted_by(disk: runtime::sim::SimDisk) {
     disk.halted().await;
 }
 
-/// Works with all shards until it has done enough.
+/// Performs a random number of random operations across all shards.
 async fn work(
     world: &World,
     stores: &[(Store, RecoveryReport)],
@@ -160,7 +161,7 @@ async fn work(
 async fn close_some(stores: &[(Store, RecoveryReport)], models: &Models, random: &mut Random) {
     for ((store, _), model) in stores.iter().zip(models) {
         if random.chance(50) {
-            store.close().await.expect("nothing fails");
+            store.close().await.expect("no faults are injected");
             let newest = store.newest_ticket();
             model.borrow_mut().ack(newest);
         }
@@ -229,7 +230,8 @@ fn a_log_that_lives_wins_over_one_that_is_being_deleted_in_another_journal() {
             let log = store.create(id, settings(), LeaderEpoch::ZERO).await.unwrap();
             store.durable(append(&log, &sent).unwrap().ticket).await.unwrap();
         }
-        // The second journal keeps its log, the first one is killed before its files are gone.
+        // The second journal keeps its log. The process is killed before the first journal removes
+        // its files.
         stores[0].0.delete(id).await.unwrap();
     })
     .unwrap();
@@ -238,7 +240,7 @@ fn a_log_that_lives_wins_over_one_that_is_being_deleted_in_another_journal() {
     sim.set_disk(NodeId(0), disk);
     let found = sim.run(async |world| {
         let (stores, changed) = open_all(&world, &config, 3).await.unwrap();
-        assert_eq!(changed.expect("it has other journals").logs, 1);
+        assert_eq!(changed.expect("the shard count changed").logs, 1);
         let logs: Vec<_> = stores.iter().filter_map(|(store, _)| store.log(id)).collect();
         for (store, _) in &stores {
             store.flush().await.unwrap();

@@ -1,4 +1,4 @@
-//! What a store does as time passes: retention at its interval, compaction no faster than it may.
+//! Tests of periodic maintenance: the retention interval and the compaction rate limit.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use storage::{CompactionConfig, CompactionLimits, LogConfig};
 
 use crate::model::{Random, append, batch, open, partition, tiny};
 
-/// Long after any record was made.
+/// A time long after all record timestamps.
 const LATER_MS: i64 = 1_800_000_000_000;
 
 #[test]
@@ -58,7 +58,7 @@ fn compaction_reads_and_writes_no_faster_than_it_may() {
                 }
                 store.limit_compaction(CompactionLimits { key_bytes: 1 << 20, bytes_per_second });
                 let (before, begun) = (store.stats(), world.now());
-                assert!(store.compact(world.wall_ms()).await.unwrap(), "there is something to do");
+                assert!(store.compact(world.wall_ms()).await.unwrap(), "the log needs compaction");
                 let after = store.stats();
                 let moved = after.compact_in_bytes + after.compact_out_bytes
                     - before.compact_in_bytes

@@ -1,4 +1,4 @@
-//! What a checker has found: how often each class of anomaly, and some of them.
+//! The anomalies a checker has found: a count and a few examples per class.
 
 use std::collections::BTreeMap;
 use std::fmt;

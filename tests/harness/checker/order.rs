@@ -1,4 +1,4 @@
-//! Whether things happened in the order in which they had to.
+//! Checks the ordering of sends, polls and the log.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,8 @@ use super::view::{Partition, View};
 use super::{Class, Report};
 use crate::history::Outcome;
 
-/// Every consumer reads every record once, in order, beginning where it began.
+/// Checks that each consumer reads every record exactly once and in order, from its starting
+/// offset.
 pub(super) fn polls(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
         let index = dense(partition);
@@ -47,12 +48,13 @@ fn judge_step(name: &str, reader: &str, step: (usize, usize), offset: u64, repor
     }
 }
 
-/// The place of each known offset among the known offsets: gaps between them are legal.
+/// Maps each observed offset to its rank among the observed offsets, since gaps between offsets are
+/// legal.
 fn dense(partition: &Partition<'_>) -> BTreeMap<u64, usize> {
     partition.offsets.keys().enumerate().map(|(place, offset)| (*offset, place)).collect()
 }
 
-/// What one writer sent later is acknowledged at a higher offset.
+/// Checks that each producer's later sends are acknowledged at higher offsets.
 pub(super) fn sends(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
         let mut by_writer: BTreeMap<&str, Vec<(u64, u64)>> = BTreeMap::new();
@@ -77,7 +79,7 @@ pub(super) fn sends(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// In the log itself, a writer's values first appear in the order in which they were sent.
+/// Checks that each producer's values first appear in the partition in the order they were sent.
 pub(super) fn log(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
         let mut highest: BTreeMap<&str, u64> = BTreeMap::new();
@@ -99,7 +101,7 @@ pub(super) fn log(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// A send that began after another had been acknowledged lies behind it.
+/// Checks that a send which started after another was acknowledged has a higher offset.
 pub(super) fn real_time(view: &View<'_>, report: &mut Report) {
     for (name, partition) in &view.partitions {
         let acknowledged: Vec<_> = partition

@@ -1,4 +1,4 @@
-//! The checker is checked: every anomaly that it looks for is planted once and must be found.
+//! Tests the checker by injecting each anomaly into a history and expecting it to be detected.
 
 use super::{Class, Report, Rules, check};
 use crate::history::{DAMAGED, Entry, Outcome};
@@ -50,14 +50,14 @@ fn judge(history: &[Entry]) -> Report {
     check(history, Rules { acknowledged_min: 1 })
 }
 
-/// The report over a healthy history with one entry replaced.
+/// Checks a healthy history in which one entry has been replaced.
 fn with(position: usize, entry: Entry) -> Report {
     let mut history = healthy();
     history[position] = entry;
     judge(&history)
 }
 
-/// The positions of the entries of [`healthy`].
+/// Indices of the entries in [`healthy`].
 const SENDS: usize = 1;
 const FIRST_POLL: usize = 11;
 const SECOND_POLL: usize = 12;
@@ -206,7 +206,7 @@ fn a_drain_that_begins_late() {
 #[test]
 fn acknowledged_offsets_that_go_down() {
     let mut history = healthy();
-    // Sent together, so that real time does not decide between them.
+    // The sends overlap in time, so real-time order does not constrain them.
     history[SENDS + 4] = send_at(4, Some(5), Outcome::Ok, (40, 60));
     history[SENDS + 5] = send_at(5, Some(4), Outcome::Ok, (40, 60));
     let swapped = log_with(|log| {

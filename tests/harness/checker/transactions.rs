@@ -1,4 +1,5 @@
-//! Judges a history of transactions: all or nothing of each is there, once, in order, and with the offsets of its group.
+//! Checks a history of transactions: each must be atomic, appear exactly once and in order, and be
+//! consistent with its consumer group's offsets.
 
 mod copies;
 mod view;
@@ -13,81 +14,86 @@ use super::findings::Findings;
 use crate::history::transactions::{Entry, Outcome};
 use view::View;
 
-/// A way in which a history can be wrong. "Visible" is what a fresh consumer reads in the end that wants committed records only.
+/// A class of anomaly in a history. A record is "visible" if a fresh `read_committed` consumer
+/// reads it at the end of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// Nothing of a transaction is visible whose commit was acknowledged.
+    /// A commit was acknowledged, but none of the transaction's records is visible.
     Lost,
-    /// Some of it is, and some is not.
+    /// A commit was acknowledged, but only some of the transaction's records are visible.
     Torn,
-    /// The same where nobody knows how the transaction ended: one of both holds for all of it.
+    /// A transaction with an unknown outcome is only partly visible.
     TornUnknown,
-    /// A consumer of committed records read one of a transaction that was aborted.
+    /// A `read_committed` consumer read a record of an aborted transaction.
     AbortedRead,
-    /// A consumer of committed records read one before its commit was asked for, or any consumer one before it was sent.
+    /// A `read_committed` consumer read a record before its commit was requested, or any consumer
+    /// read a record before it was sent.
     PrematureRead,
-    /// A value was read that nobody sent there, or whose bytes are damaged.
+    /// A value was read that was never sent to that partition, or whose bytes are corrupt.
     Phantom,
     /// Two values were seen at one offset.
     InconsistentOffset,
-    /// One value lies at more than one offset.
+    /// One value appears at more than one offset.
     Duplicate,
-    /// An acknowledged record, of whatever transaction, is not in the log in the end.
+    /// An acknowledged record is missing from the final log, regardless of its transaction's
+    /// outcome.
     Unseen,
-    /// A record was read by somebody, and is no longer there in the end.
+    /// A record was consumed earlier but is missing from the final log.
     Vanished,
-    /// A writer's records, or its transactions, lie in a partition in another order than they were sent.
+    /// A producer's records or transactions appear in a partition in a different order than they
+    /// were sent.
     Reordered,
-    /// A consumer went back, or read an offset twice.
+    /// A consumer moved backwards, or read an offset twice.
     NonmonotonicPoll,
     /// A consumer skipped a record.
     PollSkip,
-    /// A group copied a record twice.
+    /// A consume-transform-produce group copied a record twice.
     CopiedTwice,
-    /// A copy is visible, and its group will read the original again.
+    /// A copy is visible, but the group's committed offset has not passed the original.
     RecordsWithoutOffsets,
-    /// A group has passed a record of which no copy is visible.
+    /// A group's committed offset has passed a record that has no visible copy.
     OffsetsWithoutRecords,
-    /// Consumers of committed records do not get to the end of a partition although no transaction is open.
+    /// `read_committed` consumers cannot reach the end of a partition although no transaction is
+    /// open.
     Stuck,
-    /// A partition was written, and not read in the end.
+    /// A partition was written to but not read at the end of the run.
     Undrained,
-    /// A writer committed too little for the run to prove anything.
+    /// A producer committed too few transactions for the run to prove anything.
     TooFew,
 }
 
-/// How much a run must show.
+/// Requirements that a run must meet to pass.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
-    /// So many transactions of each writer must have been committed.
+    /// Minimum number of committed transactions per producer.
     pub committed_min: usize,
 }
 
-/// The verdict over one history.
+/// The result of checking one history.
 #[derive(Debug, Default, Clone)]
 pub struct Report {
-    /// Transactions by their outcomes.
+    /// Number of committed transactions; `aborted` and `unknown` count the other outcomes.
     pub committed: usize,
     pub aborted: usize,
     pub unknown: usize,
-    /// Records that are visible in the end, and those that live consumers read.
+    /// Records visible at the end; `polled` counts those that consumers read during the run.
     pub visible: usize,
     pub polled: usize,
     findings: Findings<Class>,
 }
 
 impl Report {
-    /// How often a class occurred.
+    /// Returns the number of anomalies of this class.
     pub fn count(&self, class: Class) -> usize {
         self.findings.count(class)
     }
 
-    /// The classes that occurred.
+    /// Returns the anomaly classes that occurred.
     pub fn classes(&self) -> Vec<Class> {
         self.findings.classes()
     }
 
-    /// Whether nothing happened that must not happen.
+    /// Returns whether no anomaly occurred.
     pub fn passed(&self) -> bool {
         self.classes().is_empty()
     }
@@ -108,7 +114,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Judges a history.
+/// Checks a history for all anomaly classes.
 pub fn check(history: &[Entry], rules: Rules) -> Report {
     let mut report = Report::default();
     let view = View::of(history, &mut report);

@@ -1,11 +1,12 @@
-//! A history by partition: who wrote which value where, and who read it.
+//! Indexes a history by partition: which producer wrote each value at which offset, and which
+//! consumers read it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Class, Report};
 use crate::history::{Entry, Instant, Outcome};
 
-/// One send.
+/// One produced record and its outcome.
 pub(super) struct Send<'a> {
     pub(super) writer: &'a str,
     pub(super) value: u64,
@@ -15,27 +16,27 @@ pub(super) struct Send<'a> {
     pub(super) offset: Option<u64>,
 }
 
-/// One poll's records, by consumer, in the order of polling.
+/// The records that one poll returned to a consumer.
 pub(super) struct Poll<'a> {
     pub(super) reader: &'a str,
     pub(super) ended: Instant,
     pub(super) records: &'a [(u64, u64)],
 }
 
-/// What happened to one partition.
+/// All sends and reads of one partition.
 #[derive(Default)]
 pub(super) struct Partition<'a> {
     pub(super) sends: Vec<Send<'a>>,
     pub(super) polls: Vec<Poll<'a>>,
     pub(super) drain: Vec<(u64, u64)>,
     pub(super) drained: bool,
-    /// The values seen at each offset, by acknowledgements and by reads.
+    /// The values seen at each offset, in acknowledgements and in reads.
     pub(super) offsets: BTreeMap<u64, BTreeSet<u64>>,
-    /// The send of each value: an index into `sends`.
+    /// Maps each value to the index of its send in `sends`.
     pub(super) sender: HashMap<u64, usize>,
 }
 
-/// The whole history.
+/// The whole history, indexed for the checks.
 pub(super) struct View<'a> {
     pub(super) partitions: BTreeMap<&'a str, Partition<'a>>,
     pub(super) idempotent: BTreeMap<&'a str, bool>,
@@ -92,7 +93,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether a writer promised to send nothing twice. One that never introduced itself did.
+    /// Returns whether a producer is idempotent. A producer without a `Writer` entry is assumed to
+    /// be.
     pub(super) fn is_idempotent(&self, writer: &str) -> bool {
         self.idempotent.get(writer).copied().unwrap_or(true)
     }
@@ -113,12 +115,12 @@ impl<'a> Partition<'a> {
         }
     }
 
-    /// The send of a value, when anybody sent it.
+    /// Returns the send of `value`, or `None` if it was never sent.
     pub(super) fn send_of(&self, value: u64) -> Option<&Send<'a>> {
         self.sender.get(&value).map(|index| &self.sends[*index])
     }
 
-    /// Every record that anybody read.
+    /// Returns every record read by any consumer, including the drain.
     pub(super) fn reads(&self) -> impl Iterator<Item = (u64, u64)> {
         let polled = self.polls.iter().flat_map(|poll| poll.records.iter().copied());
         polled.chain(self.drain.iter().copied())

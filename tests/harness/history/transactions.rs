@@ -1,4 +1,4 @@
-//! What transactional clients saw: one line of JSON per transaction, poll or partition.
+//! The history that transactional clients record: one JSON line per transaction, poll or partition.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,15 +8,16 @@ use super::Instant;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// Its client was told so.
+    /// The commit was acknowledged.
     Committed,
-    /// Its client was told so, or never asked for a commit.
+    /// The abort was acknowledged, or the client never requested a commit.
     Aborted,
-    /// A commit was asked for, and its client does not know what came of that: all of it is there, or nothing.
+    /// The client requested a commit but got no definite response. Either all records are visible
+    /// or none.
     Unknown,
 }
 
-/// A record's place in the log; `p` is topic/partition.
+/// The location of a record; `p` is topic/partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     pub p: String,
@@ -27,12 +28,12 @@ pub struct Place {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sent {
     pub p: String,
-    /// Unique in the whole history, and rising per writer.
+    /// The value, which is unique in the history and increases per producer.
     pub v: u64,
-    /// Where it was acknowledged, if it was.
+    /// The acknowledged offset, if the send was acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
-    /// Which record this is the copy of.
+    /// The source record, if this record is a copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Place>,
 }
@@ -40,14 +41,16 @@ pub struct Sent {
 /// One transaction from its beginning to its end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Who wrote it: a transactional id.
+    /// The producer's transactional id.
     pub w: String,
-    /// The group whose offsets went with it: behind the last record that was copied from each partition.
+    /// The consumer group whose offsets were committed in this transaction. Each offset follows the
+    /// last record copied from that partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// What it copies had been read by then.
+    /// When the transaction started. The records it copies were read before this time.
     pub began: Instant,
-    /// When its client asked for its end.
+    /// When the client requested the commit or abort.
+    #[serde(rename = "asked")]
     pub asked: Instant,
     pub ended: Instant,
     pub outcome: Outcome,
@@ -56,13 +59,13 @@ pub struct Transaction {
     pub r: Vec<Sent>,
 }
 
-/// One line of the history. Records that were read are pairs of offset and value.
+/// One line of the history. Consumed records are `(offset, value)` pairs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "lowercase")]
 pub enum Entry {
     Transaction(Transaction),
-    /// Read in one poll by a consumer that was assigned the partition once, from its start; `committed` is whether it
-    /// asked for what was committed only.
+    /// Records returned by one poll of a consumer that reads the partition from its start.
+    /// `committed` is true for `read_committed`.
     Poll {
         w: String,
         committed: bool,
@@ -70,14 +73,15 @@ pub enum Entry {
         ended: Instant,
         r: Vec<(u64, u64)>,
     },
-    /// Read up to the `end` that the broker names by a fresh consumer, after the last fault and the last transaction.
+    /// Records read by a fresh consumer after the last fault and transaction, up to the `end`
+    /// offset that the broker reports.
     Drain {
         committed: bool,
         p: String,
         end: u64,
         r: Vec<(u64, u64)>,
     },
-    /// Where a group goes on reading, as the broker tells in the end.
+    /// A group's committed offset at the end of the run.
     Group {
         group: String,
         p: String,

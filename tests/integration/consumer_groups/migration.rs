@@ -1,4 +1,5 @@
-//! A group with members goes from the classic protocol to KIP-848 and back, and takes members of both meanwhile.
+//! Online migration of a group from the classic protocol to KIP-848 and back, with members of both
+//! protocols in between.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +20,10 @@ use crate::wire::{Client, Server};
 
 const PARTITIONS: i32 = 6;
 const DISABLED: &str = "[defaults]\n\"group.consumer.migration.policy\" = \"disabled\"\n";
-/// The first member of a group need not wait for others.
+/// Disables the initial rebalance delay.
 const AT_ONCE: &str = "[defaults]\n\"group.initial.rebalance.delay.ms\" = 0\n";
 
-/// A consumer of the classic protocol that gives everything up before it joins.
+/// A classic-protocol consumer that revokes all partitions before it rejoins (eager rebalancing).
 struct Classic {
     client: Client,
     group: &'static str,
@@ -37,7 +38,8 @@ impl Classic {
         Self { client: server.connect(), group, id, generation: -1, holds }
     }
 
-    /// Joins, and fetches its share; the leader gives itself everything.
+    /// Joins the group and syncs. If this member is the leader, it assigns all partitions to
+    /// itself.
     fn join(&mut self) {
         self.holds.clear();
         let mut metadata = Vec::new();
@@ -123,7 +125,7 @@ impl Classic {
     }
 }
 
-/// All members do what they are told until nobody is told anything any more.
+/// Heartbeats and rejoins with all members until the group is stable.
 fn settle(classic: &mut [&mut Classic], new: &mut Member) {
     loop {
         let before = (new.epoch, new.holds.clone());
@@ -144,17 +146,17 @@ fn settle(classic: &mut [&mut Classic], new: &mut Member) {
 fn is_shared_out(shares: &[&BTreeSet<i32>]) {
     let all: Vec<i32> = shares.iter().flat_map(|share| share.iter().copied()).collect();
     let distinct: BTreeSet<i32> = all.iter().copied().collect();
-    assert_eq!(distinct, (0..PARTITIONS).collect(), "something is read by nobody: {shares:?}");
-    assert_eq!(all.len(), distinct.len(), "something is read by two: {shares:?}");
+    assert_eq!(distinct, (0..PARTITIONS).collect(), "a partition is unassigned: {shares:?}");
+    assert_eq!(all.len(), distinct.len(), "a partition is assigned twice: {shares:?}");
 }
 
-/// One of the new protocol that has not joined yet.
+/// Creates a KIP-848 member that has not joined yet.
 fn newcomer(server: &Server, topic: TopicId) -> Member {
     let (client, holds) = (server.connect(), BTreeSet::new());
     Member { client, group: "g", id: "new", topic, epoch: 0, holds }
 }
 
-/// State and kind of the group.
+/// Returns the group's state and type.
 fn seen(client: &mut Client, group: &str) -> Option<(String, String)> {
     list(client, group).map(|(state, kind, _)| (state, kind))
 }
@@ -174,7 +176,7 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
     old.join();
     is_shared_out(&[&old.holds]);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
-    // What is refused anyway changes nothing.
+    // A rejected heartbeat must not convert the group.
     let wrong = ConsumerGroupHeartbeatRequest {
         group_id: "g",
         member_id: "wrong",
@@ -185,7 +187,7 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
     };
     assert_eq!(beat(&mut client, 1, &wrong).code, ErrorCode::InvalidRegularExpression);
     assert_eq!(seen(&mut client, "g"), is("Stable", "classic"));
-    // The first of the new protocol: nothing is given to it that the other holds.
+    // The first KIP-848 member gets no partition that the classic member still owns.
     let mut new = Member::join(&server, "g", "new", topic);
     assert!(new.holds.is_empty());
     assert_eq!(seen(&mut client, "g"), is("Reconciling", "consumer"));
@@ -193,19 +195,19 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
     is_shared_out(&[&old.holds, &new.holds]);
     assert_eq!((old.holds.len(), new.holds.len()), (3, 3));
     assert_eq!(seen(&mut client, "g"), is("Stable", "consumer"));
-    // Both commit by what they have reached.
+    // Each member commits with its current generation or epoch.
     let (id, generation, epoch) = (old.id.clone(), old.generation, new.epoch);
     assert_eq!(new.commit(&id, generation, 5), ErrorCode::None);
     assert_eq!(new.commit(&id, generation - 1, 6), ErrorCode::IllegalGeneration);
     assert_eq!(new.commit("new", epoch - 1, 6), ErrorCode::StaleMemberEpoch);
     assert_eq!(new.fetch(None, -1), Ok(5));
-    // One more of the classic protocol.
+    // Another classic member joins.
     let mut third = Classic::new(&server, "g");
     third.join();
     settle(&mut [&mut old, &mut third], &mut new);
     is_shared_out(&[&old.holds, &third.holds, &new.holds]);
     assert_eq!(third.holds.len(), 2);
-    // A kill changes nothing.
+    // Assignments survive a broker kill.
     server.kill_and_restart();
     (client, new.client) = (server.connect(), server.connect());
     (old.client, third.client) = (server.connect(), server.connect());
@@ -213,7 +215,8 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
     settle(&mut [&mut old, &mut third], &mut new);
     assert_eq!((old.holds.clone(), third.holds.clone(), new.holds.clone()), held);
     assert_eq!(old.heartbeat(), ErrorCode::None);
-    // The last of the new protocol goes: the others share out among themselves again.
+    // When the last KIP-848 member leaves, the group is downgraded and the classic members
+    // rebalance.
     new.epoch = -1;
     assert_eq!(new.say(&[]).code, ErrorCode::None);
     while seen(&mut client, "g").is_some_and(|(_, kind)| kind == "consumer") {
@@ -224,7 +227,7 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
         [ErrorCode::RebalanceInProgress, ErrorCode::IllegalGeneration].contains(&told),
         "{told:?}"
     );
-    // It is gone before the other joins, who then has everything.
+    // The third member leaves before the first rejoins, so the first gets all partitions.
     let leaves = protocol::kafka::leave_group::LeaveGroupRequest {
         group_id: "g",
         members: vec![protocol::kafka::leave_group::MemberIdentity {
@@ -250,7 +253,7 @@ fn a_group_goes_from_one_protocol_to_the_other_and_back_with_its_members() {
 fn a_group_with_members_stays_what_it_is_if_that_is_asked() {
     let server = Server::start_with(&[], DISABLED);
     if server.is_kafka() {
-        // It is not started with this setting.
+        // The harness does not pass this setting to Apache Kafka.
         return;
     }
     let mut client = server.connect();

@@ -1,4 +1,4 @@
-//! What is set for one group alone: it is checked, listed, survives a kill, and its members are told.
+//! Per-group configs are validated, listed, survive a kill and are applied to members.
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -53,7 +53,7 @@ fn a_group_has_settings_of_its_own() {
     let own: Told = (Some("7000".to_owned()), 8, vec![format!("{INTERVAL}=7000:8"), below]);
     assert_eq!(one(&mut client, GROUP, "g", INTERVAL), own);
     assert_eq!(listed(&mut client), ["g"]);
-    // Also those of groups of other kinds.
+    // The list includes the configs of other group types too.
     assert_eq!(describe(&mut client, 4, GROUP, "g").len(), 21);
     let topic = topic_id(&mut client, "t");
     let (connection, holds) = (server.connect(), std::collections::BTreeSet::new());
@@ -61,7 +61,7 @@ fn a_group_has_settings_of_its_own() {
     assert_eq!(member.say(&[]).interval_ms, 7000);
     assert_eq!(change(&mut client, 1, (GROUP, "g"), &[(DELETE, INTERVAL, None)]), ErrorCode::None);
     assert_eq!(one(&mut client, GROUP, "g", INTERVAL), by_default);
-    // It counts at once, also for those who are in.
+    // The change applies immediately, also to existing members.
     assert_eq!(member.say(&[0]).interval_ms, 5000);
     assert_eq!(change(&mut client, 1, (GROUP, "g"), &[(DELETE, SESSION, None)]), ErrorCode::None);
     assert_eq!(listed(&mut client), [""; 0]);

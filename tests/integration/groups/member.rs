@@ -1,4 +1,4 @@
-//! A member of a group and the questions of an administrator, through a raw socket.
+//! A classic group member and admin requests, implemented over a raw socket.
 
 use protocol::kafka::Api;
 use protocol::kafka::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
@@ -24,10 +24,10 @@ use protocol::{ErrorCode, TopicId};
 
 use crate::wire::{Asked, Client, Server};
 
-/// The newest version of a join.
+/// The newest JoinGroup version.
 pub(super) const NEWEST_JOIN: i16 = 9;
 
-/// A consumer's metadata: version 0 and one topic.
+/// Consumer protocol metadata: version 0, subscribed to topic `t`.
 const READS_T: &[u8] = b"\0\0\0\0\0\x01\0\x01t\0\0\0\0";
 
 pub(super) fn wanted<'a>(group: &'a str, id: &'a str) -> JoinGroupRequest<'a> {
@@ -42,7 +42,7 @@ pub(super) fn wanted<'a>(group: &'a str, id: &'a str) -> JoinGroupRequest<'a> {
     }
 }
 
-/// What a member was told about its generation.
+/// The relevant fields of a JoinGroup response.
 #[derive(Debug)]
 pub(super) struct Told {
     pub(super) code: ErrorCode,
@@ -64,7 +64,7 @@ impl Member {
         Self { client: server.connect(), group, id: String::new(), generation: -1 }
     }
 
-    /// Asks to join, first for an id if it has none.
+    /// Sends JoinGroup, first obtaining a member id if needed.
     pub(super) fn ask_to_join(&mut self) -> Asked {
         if self.id.is_empty() {
             let asked = self.client.send(Api::JoinGroup, NEWEST_JOIN, &wanted(self.group, ""));
@@ -88,7 +88,7 @@ impl Member {
         }
     }
 
-    /// Asks for its share; the leader says what everybody's is.
+    /// Sends SyncGroup. The leader passes the assignments of all members.
     pub(super) fn ask_to_sync(&mut self, shares: &[(String, &str)]) -> Asked {
         let assignments = shares.iter().map(|(member_id, share)| SyncGroupRequestAssignment {
             member_id,
@@ -137,7 +137,8 @@ pub(super) fn heartbeat(client: &mut Client, group: &str, id: &str, generation: 
     client.ask(Api::Heartbeat, 4, &request).read::<HeartbeatResponse>().error_code
 }
 
-/// Finds the group's home; the first time brings its topic into being.
+/// Sends FindCoordinator and returns the error code and port. The first call creates the offsets
+/// topic.
 pub(crate) fn find(client: &mut Client, version: i16, group: &str) -> (ErrorCode, i32) {
     let many = version >= 4;
     let request = FindCoordinatorRequest {
@@ -153,7 +154,7 @@ pub(crate) fn find(client: &mut Client, version: i16, group: &str) -> (ErrorCode
     }
 }
 
-/// Commits an offset of `t` as nobody's member.
+/// Commits an offset of topic `t` without being a group member.
 pub(crate) fn commit(
     client: &mut Client,
     version: i16,
@@ -181,7 +182,7 @@ pub(crate) fn commit(
     answer.read::<OffsetCommitResponse<'_>>().topics[0].partitions[0].error_code
 }
 
-/// The offset and text of one partition of `t`.
+/// Fetches the committed offset and metadata of one partition of topic `t`.
 pub(crate) fn fetch(
     client: &mut Client,
     version: i16,
@@ -220,7 +221,7 @@ pub(crate) fn fetch(
     (code, one.committed_offset, one.metadata.unwrap_or_default().to_owned())
 }
 
-/// Id and partitions of a topic, and whether it is internal.
+/// Returns a topic's id, partition count and whether it is internal.
 pub(crate) fn look_up(client: &mut Client, name: &str) -> (TopicId, usize, bool) {
     let topic = MetadataRequestTopic { name: Some(name), ..MetadataRequestTopic::default() };
     let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
@@ -229,7 +230,7 @@ pub(crate) fn look_up(client: &mut Client, name: &str) -> (TopicId, usize, bool)
     (topic.topic_id, topic.partitions.len(), topic.is_internal)
 }
 
-/// State, kind and members of a group.
+/// Returns a group's error code, state, protocol type and member count.
 pub(super) fn describe(
     client: &mut Client,
     version: i16,
@@ -267,7 +268,7 @@ pub(super) fn delete(client: &mut Client, group: &str) -> ErrorCode {
     answer.read::<DeleteGroupsResponse<'_>>().results[0].error_code
 }
 
-/// Waits until the groups are loaded after a start: clients are told to try again meanwhile.
+/// Retries a request while the group coordinator is still loading after a restart.
 pub(crate) fn settled<T>(mut ask: impl FnMut() -> (ErrorCode, T)) -> T {
     loop {
         match ask() {

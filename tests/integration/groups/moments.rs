@@ -1,5 +1,5 @@
-//! Offsets at the moments in which a coordinator could say something old: while it still reads them, and when it has stood
-//! still and does not know yet that another one has taken over.
+//! Checks that a group coordinator never returns stale offsets: neither while it is loading them,
+//! nor after a pause during which another broker took over.
 
 use std::fs;
 use std::thread;
@@ -20,13 +20,13 @@ use crate::fixture::is_foreign;
 use crate::wire::{Answer, Asked, Client, Server};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// All groups live together.
+/// Puts all groups in one partition of the offsets topic.
 const ONE_HOME: &str = "\"offsets.topic.num.partitions\" = 1\n";
-/// Commits with the longest text there is: together they take a while to be read again.
+/// Number of commits. With near-maximum metadata, they take a while to load after a restart.
 const COMMITS: usize = 10_000;
 const WRITERS: usize = 32;
 
-/// Asks for the group's offset of the first partition of `t`.
+/// Sends OffsetFetch for partition 0 of topic `t`.
 fn ask(client: &mut Client, group: &str) -> Asked {
     let request = OffsetFetchRequest {
         group_id: group,
@@ -44,7 +44,7 @@ fn said(answer: &Answer) -> Result<i64, ErrorCode> {
     Ok(told.topics[0].partitions[0].committed_offset)
 }
 
-/// A client that is told that there is no offset begins anew, or skips everything.
+/// A client that wrongly gets no offset would reprocess or skip all records.
 #[test]
 fn offsets_that_are_not_read_yet_are_not_said_to_be_missing() {
     if is_foreign() {
@@ -68,7 +68,7 @@ fn offsets_that_are_not_read_yet_are_not_said_to_be_missing() {
             });
         }
     });
-    // The one that is asked for comes last.
+    // Commit the offset under test last, so that it is loaded last.
     assert_eq!(commit(&mut client, 8, "last", id, (0, 17, "")), ErrorCode::None);
     server.kill_and_restart();
     let mut client = server.connect();
@@ -86,16 +86,16 @@ fn offsets_that_are_not_read_yet_are_not_said_to_be_missing() {
             }
         }
     }
-    assert!(had_to_wait, "it was too quick for this test");
+    assert!(had_to_wait, "loading finished too quickly to be tested");
 }
 
-/// What waits in its socket is the first that a process hears when it goes on.
+/// A resumed process handles the requests waiting in its sockets before it learns of anything else.
 #[test]
 fn a_coordinator_that_stood_still_says_nothing_old() {
     if is_foreign() {
         return;
     }
-    let dir = place::scratch("stood-still").unwrap();
+    let dir = place::scratch("paused-coordinator").unwrap();
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 16 ^ 18);
     let config = dir.join("brokers.toml");
     let three = "\"offsets.topic.replication.factor\" = 3\n";
@@ -109,7 +109,7 @@ fn a_coordinator_that_stood_still_says_nothing_old() {
     let mut any = Client::connect(port(&cluster, 0));
     assert_eq!(any.create("t", 1, &[]), ErrorCode::None);
     let (id, ..) = look_up(&mut any, "t");
-    // Commits wherever the group's coordinator is, and says where that was.
+    // Commits on whichever broker is the group coordinator, and returns that broker's index.
     let commit_somewhere = |cluster: &Cluster, offset: i64, but: Option<usize>| loop {
         let at = (0..3).filter(|at| Some(*at) != but).find(|at| {
             let mut client = Client::connect(port(cluster, *at));
@@ -132,7 +132,7 @@ fn a_coordinator_that_stood_still_says_nothing_old() {
     assert_ne!(new, old);
     cluster.brokers[old].resume().unwrap();
     let told = said(&client.receive(asked));
-    assert!(told.is_err(), "it says {told:?}, which was committed before");
+    assert!(told.is_err(), "the old group coordinator returned the stale {told:?}");
     for broker in &mut cluster.brokers {
         broker.stop().unwrap();
     }

@@ -1,4 +1,5 @@
-//! One request of each API, and the code it is answered with. The compiler asks for the line of an API that is new.
+//! Sends one request for each API and returns its error code. The match is exhaustive, so a new API
+//! must be added here.
 
 use protocol::kafka::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use protocol::kafka::add_partitions_to_txn::{
@@ -120,17 +121,17 @@ use crate::wire::{Answer, Client, batch};
 
 mod newer_groups;
 
-/// What stands in the place of a code where something is listed, or is not.
+/// Pseudo error codes for list APIs: the resource is listed, or it is hidden.
 pub(crate) const LISTED: i16 = 0;
 /// See [`LISTED`].
 pub(crate) const HIDDEN: i16 = -2;
 
-/// Where a topic's configs are asked for.
+/// The topic resource type in config requests.
 const OF_TOPIC: i8 = 2;
-/// Stands for any value in a filter.
+/// Matches any value in an ACL filter.
 const ANY: i8 = 1;
 
-/// Sends a request in this version.
+/// Sends a request in the given version and returns the response.
 fn ask<'q, Q: Request + Wire<'q>>(client: &mut Client, version: i16, request: &Q) -> Answer {
     client.ask(Q::API, version, request)
 }
@@ -139,7 +140,8 @@ fn shown(is_shown: bool) -> ErrorCode {
     if is_shown { ErrorCode::None } else { ErrorCode::UnknownServerError }
 }
 
-/// Asks as any client would, and gives the code that says what became of it. Nothing is changed by it that a later row needs.
+/// Sends a typical request for `api` and returns its error code. Does not change any state that
+/// later requests depend on.
 #[expect(clippy::too_many_lines, reason = "a table: one arm for each API")]
 pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
     let partitions = vec![0];
@@ -384,7 +386,7 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
             let creation = AclCreation {
                 resource_type: 2,
                 resource_name: "elsewhere",
-                principal: "User:nobody",
+                principal: "User:unknown",
                 host: "*",
                 operation: 3,
                 permission_type: 3,
@@ -509,7 +511,7 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
             answer.read::<DescribeUserScramCredentialsResponse<'_>>().error_code
         }
         Api::AlterUserScramCredentials => {
-            let deletion = ScramCredentialDeletion { name: "nobody", mechanism: 1 };
+            let deletion = ScramCredentialDeletion { name: "unknown", mechanism: 1 };
             let request = AlterUserScramCredentialsRequest {
                 deletions: vec![deletion],
                 ..AlterUserScramCredentialsRequest::default()
@@ -566,7 +568,7 @@ pub(crate) fn code(client: &mut Client, api: Api) -> i16 {
         | Api::AlterShareGroupOffsets
         | Api::DeleteShareGroupOffsets => newer_groups::code(client, api),
         Api::ReadShareGroupState | Api::WriteShareGroupState | Api::DeleteShareGroupState => {
-            unreachable!("no client may ask this")
+            unreachable!("inter-broker API")
         }
         Api::ListConfigResources => {
             let request = ListConfigResourcesRequest::default();

@@ -1,4 +1,5 @@
-//! Row S29: who changed what, and who was refused, stands in the audit log, and a flood of refusals does not drown it.
+//! Case S29: the audit log records changes and denied requests with their principals, and a flood
+//! of denials does not overwhelm it.
 
 use std::fs;
 use std::process::Command;
@@ -27,7 +28,7 @@ use super::{ADMIN, STRANGER, TOPIC, connect, start};
 use crate::fixture::{Fixture, end_cluster, is_foreign, now_ms, start_cluster};
 use crate::wire::{Client, batch};
 
-/// What changes something, for whoever has the right to.
+/// The APIs that change state when authorized.
 const CHANGES: [Api; 19] = [
     Api::CreateTopics,
     Api::CreatePartitions,
@@ -49,7 +50,7 @@ const CHANGES: [Api; 19] = [
     Api::RemoveRaftVoter,
     Api::UnregisterController,
 ];
-/// Those that the table of rights asks only for what would come of it.
+/// The APIs that the ACL tests call only with `validate_only`.
 const DRY_RUNS: [Api; 5] = [
     Api::CreateTopics,
     Api::CreatePartitions,
@@ -57,10 +58,10 @@ const DRY_RUNS: [Api; 5] = [
     Api::IncrementalAlterConfigs,
     Api::AlterClientQuotas,
 ];
-/// Times that a stranger tries each of two things.
+/// How often the unprivileged client sends each of two denied requests.
 const TRIED: usize = 200;
 
-/// Changes something, or tries to.
+/// Sends a request for `api` that attempts a real change.
 fn change(client: &mut Client, api: Api) {
     const OF_TOPIC: i8 = 2;
     let validate_only = false;
@@ -119,16 +120,16 @@ fn s29_whatever_is_changed_or_refused_is_in_the_audit_log() {
     for api in CHANGES {
         change(&mut admin, api);
     }
-    // Nobody takes the place of the audit topic before it is wanted.
+    // Clients cannot create the audit topic, even while it is disabled.
     for name in [AUDIT, "__corelog.audit"] {
         assert_eq!(admin.create(name, 1, &[]), ErrorCode::InvalidTopicException);
     }
-    // By the native protocol, too.
+    // Changes made over the native protocol are audited too.
     let native = server.plan.host.at(server.plan.native).to_string();
     let create = ["topic", "create", "by-native", "--protocol", "native", "--bootstrap", &native];
     let created = Command::new(place::corelog().unwrap()).args(create).output().unwrap();
     assert!(created.status.success(), "{created:?}");
-    // Each time he is refused, and what he wanted to delete is still there.
+    // Every request is denied.
     let mut stranger = connect(&server, STRANGER);
     for _ in 0..TRIED {
         assert_eq!(code(&mut stranger, Api::Produce), 29);
@@ -136,7 +137,7 @@ fn s29_whatever_is_changed_or_refused_is_in_the_audit_log() {
     }
     let dropped = server.plan.metric("corelog_audit_dropped_total").unwrap() as usize;
     assert!(dropped > TRIED, "only {dropped} were dropped");
-    // A thread of its own writes the log.
+    // The log is written asynchronously by its own thread.
     let deadline = Instant::now() + Duration::from_secs(10);
     let (mut missing, mut written) = (Vec::new(), 0);
     while Instant::now() < deadline {
@@ -151,19 +152,19 @@ fn s29_whatever_is_changed_or_refused_is_in_the_audit_log() {
         let is_native_there = audit.iter().any(|line| line.contains("by-native"));
         if missing.is_empty() && is_native_there && written + dropped == 3 * TRIED {
             for api in &DRY_RUNS[1..] {
-                assert_eq!(count(*api), 1, "{api} was asked for once that was meant:\n{log}");
+                assert_eq!(count(*api), 1, "{api} must be logged once, not for its dry run:\n{log}");
             }
-            assert!(!log.contains("told=\"new\""), "a topic that was never made:\n{log}");
+            assert!(!log.contains("names=\"new\""), "a topic that was never made:\n{log}");
             return;
         }
         std::thread::sleep(Duration::from_millis(50));
     }
     panic!(
-        "{missing:?} are missing; {written} lines of the stranger were written and {dropped} dropped"
+        "{missing:?} are missing; {written} lines of the unprivileged client were written and {dropped} dropped"
     );
 }
 
-/// Waits until the audit topic says that a broker has made a topic.
+/// Waits until the audit topic has an event for the creation of `topic` by `broker`.
 fn await_made(cluster: &Cluster, broker: i32, topic: &str) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -189,14 +190,14 @@ fn s29_all_brokers_append_to_the_audit_topic_and_nobody_else_changes_it() {
         assert_eq!(client.create(&format!("by-{id}"), 1, &[]), ErrorCode::None);
         await_made(&cluster, id, &format!("by-{id}"));
     }
-    // While its only replica is away nobody waits, and nothing is lost.
+    // While the audit topic's only replica is down, requests are not blocked and no event is lost.
     cluster.prefer(Duration::from_secs(30), |_| vec![2]).unwrap();
     cluster.brokers[1].kill().unwrap();
     assert_eq!(clients[0].create("meanwhile", 1, &[]), ErrorCode::None);
     cluster.brokers[1].start().unwrap();
     await_made(&cluster, 1, "meanwhile");
 
-    // Not even a super user.
+    // Not even a super user can write to or truncate the topic.
     let forged = Wire::connect(ports[1]).unwrap().produce(AUDIT, 0, &batch(&[now_ms()]));
     assert_eq!(forged.unwrap().0, 17);
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];

@@ -1,4 +1,4 @@
-//! The commands of `docs/rights.md`, as they stand there.
+//! Runs the example commands of `docs/rights.md` verbatim.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -13,7 +13,7 @@ fn run(fixture: &Fixture, arguments: &[&str]) -> Output {
     command.output().unwrap()
 }
 
-/// What a command prints, which must succeed.
+/// Runs a command that must succeed and returns its stdout.
 fn told(fixture: &Fixture, arguments: &[&str]) -> String {
     let output = run(fixture, arguments);
     let said = String::from_utf8_lossy(&output.stderr);
@@ -27,7 +27,7 @@ fn the_commands_of_the_manual_do_what_it_says() {
         return;
     }
     let config = "authorization = \"acl\"\nsuper-users = [\"User:ANONYMOUS\"]\n";
-    let fixture = Fixture::start_with("rights-commands", config);
+    let fixture = Fixture::start_with("acl-commands", config);
     let manual = fs::read_to_string(place::root().join("docs/rights.md")).unwrap();
     let block = manual.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let commands: Vec<&str> = block.lines().collect();
@@ -40,7 +40,7 @@ fn the_commands_of_the_manual_do_what_it_says() {
             assert!(printed.starts_with("User:alice may write on topic orders\n"), "{printed}");
         }
     }
-    // What is left is what was not removed, and goes through a file unchanged.
+    // The remaining ACLs are those not removed, and they round-trip through a file.
     let rules = told(&fixture, &["acl", "list", "--toml"]);
     assert!(rules.contains("User:bob") && !rules.contains("User:alice"), "{rules}");
     let file = fixture.dir.join("rules.toml");
@@ -60,7 +60,7 @@ fn the_commands_of_the_manual_do_what_it_says() {
     assert!(told(&fixture, &["acl", "list"]).contains("carol"));
     fs::write(file, "").unwrap();
     assert!(told(&fixture, &["acl", "apply", file]).ends_with("added 0, removed 3\n"));
-    // Mistakes end with a line that says what to do.
+    // Invalid input fails with a helpful message.
     let output = run(
         &fixture,
         &["acl", "add", "--allow", "a", "--operation", "read", "--topic", "*", "--prefixed"],

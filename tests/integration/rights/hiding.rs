@@ -1,4 +1,5 @@
-//! Refusals tell nobody what exists, and rules mean what they say: the traps that other brokers fell into.
+//! Authorization errors must not reveal which resources exist, and ACL patterns must match exactly
+//! as specified. Other brokers have had bugs in both areas.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ use crate::wire::{Client, batch};
 
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// What Metadata tells of a topic: its code, name and id, and how many partitions it has.
+/// A topic in a Metadata response: error code, name, id and partition count.
 type Told = (ErrorCode, Option<String>, TopicId, usize);
 
 fn metadata(client: &mut Client, topics: Option<Vec<MetadataRequestTopic<'_>>>) -> Vec<Told> {
@@ -85,12 +86,12 @@ fn s24_nobody_learns_what_exists_by_asking_for_it() {
     add(&server, &[(number::ALLOW, READER, number::READ, number::TOPIC, TOPIC, number::LITERAL)]);
     let mut reader = connect(&server, READER);
     until(|| metadata(&mut reader, by_name(TOPIC))[0].0 == ErrorCode::None);
-    // By name: the same whether it is there or not.
+    // By name, the response is the same whether or not the topic exists.
     for name in ["secret", "missing"] {
         let told = (REFUSED, Some(name.to_owned()), TopicId::ZERO, 0);
         assert_eq!(metadata(&mut reader, by_name(name)), [told]);
     }
-    // By id: an id is no secret, but its name is.
+    // By id, the topic's existence is revealed but its name is not.
     assert_eq!(metadata(&mut reader, by_id(secret)), [(REFUSED, None, secret, 0)]);
     let unknown = TopicId::new([7; 16]);
     let told = metadata(&mut reader, by_id(unknown));
@@ -102,7 +103,7 @@ fn s24_nobody_learns_what_exists_by_asking_for_it() {
     }
     assert_eq!(produce_by_id(&mut reader, orders), REFUSED);
     assert_eq!(produce_by_id(&mut reader, unknown), ErrorCode::UnknownTopicId);
-    // What may not be described is not listed.
+    // Topics that the client may not describe are not listed.
     let listed = |client: &mut Client| -> Vec<String> {
         metadata(client, None).into_iter().filter_map(|told| told.1).collect()
     };
@@ -119,7 +120,7 @@ fn rules_count_at_once_on_connections_that_are_open() {
     assert_eq!(code(&mut writer, Api::Produce), REFUSED.code());
     add(&server, &[allow]);
     until(|| code(&mut writer, Api::Produce) == 0);
-    // Whoever denies wins, whatever the patterns are.
+    // A DENY overrides an ALLOW, regardless of pattern type.
     add(&server, &[(number::DENY, WRITER, number::WRITE, number::TOPIC, "ord", number::PREFIXED)]);
     until(|| code(&mut writer, Api::Produce) == REFUSED.code());
     let filter = DeleteAclsFilter {
@@ -137,11 +138,11 @@ fn rules_count_at_once_on_connections_that_are_open() {
     until(|| code(&mut writer, Api::Produce) == 0);
 }
 
-/// Ours has new rules in force when it answers; the reference a moment later.
+/// Polls for a condition. Corelog applies ACLs before it responds, but Apache Kafka slightly later.
 fn until(mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
     while !holds() {
-        assert!(Instant::now() < deadline, "it never comes to that");
+        assert!(Instant::now() < deadline, "timed out waiting for the condition");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -153,9 +154,9 @@ fn a_prefix_means_names_of_its_own_kind_only_and_an_asterisk_is_a_letter_there()
     add(
         &server,
         &[
-            // Not the group of that name.
+            // A topic prefix must not match the group of the same name.
             (number::ALLOW, READER, number::ALL, number::TOPIC, GROUP, number::PREFIXED),
-            // Names that begin with an asterisk, of which there are none.
+            // Matches only names that start with an asterisk, and there are none.
             (number::ALLOW, READER, number::ALL, number::TOPIC, "*", number::PREFIXED),
             (number::ALLOW, WRITER, number::ALL, number::TOPIC, "ord", number::PREFIXED),
         ],

@@ -1,4 +1,5 @@
-//! Row S25: brokers go on copying from each other where rules decide, and nobody else can speak as one of them.
+//! Case S25: replication keeps working when ACLs are enabled, and clients cannot impersonate a
+//! broker.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -24,7 +25,7 @@ use crate::fixture::{Fixture, is_foreign};
 use crate::retention::until;
 use crate::wire::{Client, batch};
 
-/// A peer of the native listener that says what it likes.
+/// A native-protocol connection that can send arbitrary frames.
 pub(crate) struct Peer<S = TcpStream>(S);
 
 impl Peer {
@@ -77,7 +78,7 @@ impl<S: Read + Write> Peer<S> {
         self.ask(payload, |encoder| call.encode(bytes, 2, encoder).map(<[u8]>::to_vec))
     }
 
-    /// Whether the broker has ended the connection.
+    /// Returns whether the broker has closed the connection.
     fn is_closed(&mut self) -> bool {
         matches!(self.0.read(&mut [0]), Ok(0) | Err(_))
     }
@@ -103,7 +104,7 @@ fn s25_brokers_know_each_other_and_nobody_else_is_one() {
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 25);
     let cluster = Cluster::start(&dir, shape, &mut seeded).unwrap();
 
-    // A record that is acknowledged is on both: they copy from each other.
+    // An acknowledged record is on both brokers, which proves that replication works.
     let mut clients: Vec<Client> =
         cluster.brokers.iter().map(|broker| Client::connect(broker.plan.kafka)).collect();
     let config = CreatableTopicConfig { name: "min.insync.replicas", value: Some("2") };
@@ -136,11 +137,11 @@ fn s25_brokers_know_each_other_and_nobody_else_is_one() {
             let responses = answer.read::<ProduceResponse<'_>>().responses;
             responses[0].partition_responses[0].error_code == ErrorCode::None
         };
-        // The other broker hears of the topic a moment later.
-        until("a partition is copied", || clients.iter_mut().any(write));
+        // The other broker receives the topic's metadata slightly later.
+        until("a partition is replicated", || clients.iter_mut().any(write));
     }
 
-    // Whoever says to be a broker is asked to prove it, whatever his rights are.
+    // A peer that claims to be a broker must prove it, regardless of its ACLs.
     let port = cluster.brokers[0].plan.native;
     let fetch = replica::Request {
         broker: 2,
@@ -157,7 +158,7 @@ fn s25_brokers_know_each_other_and_nobody_else_is_one() {
     let mut peer = Peer::connect(port);
     let markers = Api::WriteTxnMarkers.key();
     assert_eq!(refused(&peer.call(markers, 1, &[])), ErrorCode::ClusterAuthorizationFailed);
-    // A challenge is there for everybody; an answer to it only for those who know the key.
+    // Any peer can obtain a challenge, but a valid response requires the key.
     for proof in [&[7; 32][..], &[]] {
         let mut peer = Peer::connect(port);
         assert_eq!(Frame::parse(&peer.call(-1, 0, &[])).unwrap().payload().len(), 32);
@@ -175,7 +176,7 @@ fn s25_on_a_listener_for_clients_nobody_is_a_broker_though_there_are_no_rules() 
     }
     let port = place::free_port(&mut Seeded::new(std::process::id().into())).unwrap();
     let config = format!(
-        "[[listeners]]\nname = \"APPS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"PLAINTEXT\"\ndialect = \"native\"\n"
+        "[[listeners]]\nname = \"APPS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"PLAINTEXT\"\nwire-protocol = \"native\"\n"
     );
     let fixture = Fixture::start_with("s25-no-rules", &config);
     for key in [27, 56, 62, 63, 83, 84, 85, 86, 87] {

@@ -1,4 +1,4 @@
-//! Users who have logged in have the rights that rules give to their names.
+//! Authenticated users get the permissions that ACLs grant to their principal.
 
 use std::fs;
 use std::io::Write;
@@ -10,7 +10,7 @@ use tests::seeded::Seeded;
 
 use crate::fixture::{Fixture, is_foreign};
 
-/// Runs a command as a user of the listener with logins; what it has said, good or bad.
+/// Runs a command as `user` on the SASL listener. Returns stdout on success and stderr on failure.
 fn run(fixture: &Fixture, port: u16, user: &str, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(place::corelog().unwrap());
     command.args(arguments).env("CORELOG_BOOTSTRAP", format!("127.0.0.1:{port}"));
@@ -18,7 +18,7 @@ fn run(fixture: &Fixture, port: u16, user: &str, arguments: &[&str]) -> Result<S
     command.env("CORELOG_USER_PASSWORD_FILE", fixture.dir.join("password"));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
-    // A command that is refused may end before it has read this.
+    // A denied command may exit before it reads its input.
     let _unread = process.stdin.take().unwrap().write_all(b"hello\n");
     let output = process.wait_with_output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -36,11 +36,11 @@ fn s24_rights_belong_to_who_has_logged_in() {
     let users = users.map(|name| format!("[users.{name}]\npassword-file = \"password\"\n"));
     let config = format!(
         "authorization = \"acl\"\nsuper-users = [\"User:admin\"]\naudit-topic = true\n{}\n[[listeners]]\n\
-         name = \"LOGINS\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n",
+         name = \"SASL\"\naddress = \"127.0.0.1:{port}\"\nprotocol = \"SASL_PLAINTEXT\"\n",
         users.concat()
     );
-    let mut fixture = Fixture::prepare("rights-users", &config);
-    fs::write(fixture.dir.join("password"), "a secret that nobody must see\n").unwrap();
+    let mut fixture = Fixture::prepare("acl-users", &config);
+    fs::write(fixture.dir.join("password"), "a confidential password\n").unwrap();
     fixture.launch();
     let by = |user: &str, arguments: &[&str]| run(&fixture, port, user, arguments);
 
@@ -48,27 +48,27 @@ fn s24_rights_belong_to_who_has_logged_in() {
     let rule = ["acl", "add", "--allow", "alice", "--operation", "write", "--topic", "orders"];
     by("admin", &rule).unwrap();
     by("alice", &["produce", "orders"]).unwrap();
-    // Who may write may not read, and who has no rule may do nothing.
+    // Write permission does not imply read permission, and a user without ACLs may do nothing.
     for (user, arguments) in [
         ("alice", &["consume", "orders", "--exit"][..]),
         ("bob", &["produce", "orders"]),
         ("alice", &rule),
     ] {
-        let refused = by(user, arguments).expect_err("he has no right to that");
+        let refused = by(user, arguments).expect_err("the user is not authorized");
         let says_so = ["Not allowed", "authorization failed"].iter().any(|it| refused.contains(it));
         assert!(says_so, "{user} {arguments:?}: {refused}");
     }
     assert_eq!(by("bob", &["topic", "list"]).unwrap().matches("orders").count(), 0);
     assert_eq!(by("admin", &["consume", "orders", "--exit"]).unwrap(), "hello\n");
 
-    // The audit log names who was refused and what was changed, and no password.
+    // The audit log names the denied principal and the change, but no password.
     let log = fixture.log();
-    for told in ["principal=\"User:bob\"", "CreateAcls", "logged in"] {
+    for told in ["principal=\"User:bob\"", "CreateAcls", "authenticated"] {
         assert!(log.contains(told), "{told} is missing in:\n{log}");
     }
-    assert!(!log.contains("a secret that nobody"), "{log}");
+    assert!(!log.contains("a confidential password"), "{log}");
     by("mallory", &["topic", "list"]).expect_err("there is no such user");
-    by("alice", &["consume", "__corelog_audit", "--exit"]).expect_err("no rule lets her");
+    by("alice", &["consume", "__corelog_audit", "--exit"]).expect_err("alice has no ACL for the audit topic");
     let events = [
         ("login", "alice"),
         ("login-failed", "mallory"),
@@ -78,7 +78,7 @@ fn s24_rights_belong_to_who_has_logged_in() {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {
         let topic = by("admin", &["consume", "__corelog_audit", "--exit"]).unwrap();
-        assert!(!topic.contains("a secret that nobody"), "{topic}");
+        assert!(!topic.contains("a confidential password"), "{topic}");
         let is_there = |(event, about): &(&str, &str)| {
             let event = format!("\"event\":\"{event}\"");
             topic.lines().any(|line| line.contains(&event) && line.contains(about))

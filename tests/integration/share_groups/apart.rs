@@ -1,5 +1,5 @@
-//! Share groups in a cluster whose other broker goes away for a while: the one that has the dead letters, or the one that knows how
-//! far the group has come.
+//! Share groups in a cluster where another broker is temporarily down: either the leader of the
+//! dead-letter topic or the share coordinator.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use super::offsets::{self, progress};
 use super::*;
 use crate::fixture::{end_cluster, start_cluster};
 
-/// One copy of everything, so that each thing is where the test wants it.
+/// One partition and one replica per internal topic, so that tests can place each on a chosen
+/// broker.
 const SETTINGS: &str = "[defaults]\n\
     \"offsets.topic.num.partitions\" = 1\n\
     \"offsets.topic.replication.factor\" = 1\n\
@@ -20,15 +21,16 @@ const SETTINGS: &str = "[defaults]\n\
     \"share.coordinator.state.topic.replication.factor\" = 1\n\
     \"share.coordinator.state.topic.min.isr\" = 1\n";
 
-/// Where the states of share groups are.
+/// The topic that stores share group state.
 const STATES: &str = "__share_group_state";
 
-/// A cluster of two brokers in which everything is on the first one but the topic `away`; and clients of both.
+/// Starts two brokers, with topic `remote_topic` on the second and everything else on the first.
+/// Also returns a client for each.
 fn two(name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
     of(2, name, away)
 }
 
-/// The same with so many brokers.
+/// Like `two_brokers`, with the given number of brokers.
 fn of(brokers: u8, name: &str, away: &str) -> Option<(Cluster, [Client; 2])> {
     configured(brokers, name, away, "")
 }
@@ -40,7 +42,7 @@ fn configured(brokers: u8, name: &str, away: &str, more: &str) -> Option<(Cluste
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(clients[0].create("t", 1, &[]), ErrorCode::None);
     assert_eq!(clients[0].create("dlq.t", 1, &allowed), ErrorCode::None);
-    // Those in which groups and their states live are made when somebody asks for them.
+    // The group and share state topics are created by the first FindCoordinator request.
     for key_type in [0, 2] {
         let request = FindCoordinatorRequest {
             key_type,
@@ -63,7 +65,8 @@ fn configured(brokers: u8, name: &str, away: &str, more: &str) -> Option<(Cluste
     Some((cluster, clients))
 }
 
-/// A member at the first broker that has the records 0 to 2, in a group with these settings whose dead letters go to `dlq.t`.
+/// Returns a member on the first broker that has acquired records 0 to 2. Its group has these
+/// settings and uses `dlq.t` as its dead-letter topic.
 fn with_three_records(cluster: &Cluster, client: &mut Client, settings: &[(&str, &str)]) -> Member {
     let earliest = ("share.auto.offset.reset", "earliest");
     set(client, &[&[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")], settings].concat());
@@ -75,13 +78,13 @@ fn with_three_records(cluster: &Cluster, client: &mut Client, settings: &[(&str,
 
 #[test]
 fn a_queue_that_is_away_holds_nobody_up_and_gets_its_letters_later() {
-    let Some((mut cluster, [mut client, mut other])) = two("letters-away", "dlq.t") else { return };
+    let Some((mut cluster, [mut client, mut other])) = two("dlq-down", "dlq.t") else { return };
     set(
         &mut client,
         &[
             ("share.auto.offset.reset", "earliest"),
             ("errors.deadletterqueue.topic.name", "dlq.t"),
-            // No room for those that wait, if they took any.
+            // A low lock limit, to show that pending dead letters do not count against it.
             ("share.partition.max.record.locks", "100"),
         ],
     );
@@ -116,14 +119,14 @@ fn a_queue_that_is_away_holds_nobody_up_and_gets_its_letters_later() {
 
 #[test]
 fn a_queue_that_stays_away_does_not_fill_the_window_for_good() {
-    // It waits for the half minute in which the first letter is tried.
+    // Slow: waits out the 30 s for which the first dead letter is retried.
     if std::env::var_os("CORELOG_QUICK").is_some() {
         return;
     }
-    let Some((mut cluster, [mut client, _])) = two("letters-pile", "dlq.t") else { return };
+    let Some((mut cluster, [mut client, _])) = two("dlq-pile", "dlq.t") else { return };
     let earliest = ("share.auto.offset.reset", "earliest");
     set(&mut client, &[earliest, ("errors.deadletterqueue.topic.name", "dlq.t")]);
-    // Every other one is rejected: more than a window can remember.
+    // Rejecting every other record creates more ranges than a share-partition can track.
     const RECORDS: i64 = 12_000;
     (0..RECORDS / 500).for_each(|_| produce(&mut client, 500));
     let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
@@ -131,14 +134,14 @@ fn a_queue_that_stays_away_does_not_fill_the_window_for_good() {
     let (deadline, mut next) = (Instant::now() + 3 * PATIENCE, 0);
     one.wait_ms = 500;
     while next < RECORDS {
-        assert!(Instant::now() < deadline, "the group stands at {next}");
+        assert!(Instant::now() < deadline, "the group is stuck at {next}");
         for (first, last, _) in one.fetch(500) {
             let say = |at: i64| (at, at, if at % 2 == 0 { REJECT } else { ACCEPT });
             assert_eq!(one.acknowledge(&Vec::from_iter((first..=last).map(say))), ErrorCode::None);
             next = last + 1;
         }
     }
-    // No more were given up than had to be, and those are counted.
+    // Only as many dead letters as necessary were dropped, and the metrics count them.
     cluster.brokers[1].start().unwrap();
     let deadline = Instant::now() + PATIENCE;
     while progress(&mut client) != Ok((RECORDS, 0)) {
@@ -153,18 +156,18 @@ fn a_queue_that_stays_away_does_not_fill_the_window_for_good() {
 
 #[test]
 fn a_few_letters_wait_for_their_queue_however_long_it_is_away() {
-    // It waits for the half minute, too.
+    // Slow: also waits out the 30 s.
     if std::env::var_os("CORELOG_QUICK").is_some() {
         return;
     }
-    let Some((mut cluster, [mut client, _])) = two("letters-wait", "dlq.t") else { return };
+    let Some((mut cluster, [mut client, _])) = two("dlq-wait", "dlq.t") else { return };
     let mut one = with_three_records(&cluster, &mut client, &[]);
     cluster.brokers[1].kill().unwrap();
     assert_eq!(one.acknowledge(&[(0, 2, REJECT)]), ErrorCode::None);
     let deadline = Instant::now() + 3 * PATIENCE;
     one.wait_ms = 500;
-    while !std::fs::read_to_string(&cluster.brokers[0].plan.log).unwrap().contains("letters wait") {
-        assert!(one.fetch(3).is_empty() && Instant::now() < deadline, "nobody is told");
+    while !std::fs::read_to_string(&cluster.brokers[0].plan.log).unwrap().contains("records stay pending") {
+        assert!(one.fetch(3).is_empty() && Instant::now() < deadline, "pending dead letters were not logged");
     }
     cluster.brokers[1].start().unwrap();
     let mut other = Client::connect(cluster.brokers[1].plan.kafka);
@@ -174,7 +177,7 @@ fn a_few_letters_wait_for_their_queue_however_long_it_is_away() {
 
 #[test]
 fn letters_that_wait_go_to_the_queue_that_the_group_names_now() {
-    let Some((mut cluster, [mut client, _])) = two("letters-anew", "dlq.t") else { return };
+    let Some((mut cluster, [mut client, _])) = two("dlq-changed", "dlq.t") else { return };
     let allowed = [("errors.deadletterqueue.group.enable", "true")];
     assert_eq!(client.create("dlq.other", 1, &allowed), ErrorCode::None);
     cluster.prefer(PATIENCE, |it| vec![if it.topic == "dlq.t" { 2 } else { 1 }]).unwrap();
@@ -189,10 +192,10 @@ fn letters_that_wait_go_to_the_queue_that_the_group_names_now() {
 
 #[test]
 fn letters_that_wait_outlast_their_records() {
-    let Some((mut cluster, [mut client, _])) = two("letters-cut", "dlq.t") else { return };
+    let Some((mut cluster, [mut client, _])) = two("dlq-deleted", "dlq.t") else { return };
     let mut one = with_three_records(&cluster, &mut client, &[]);
     cluster.brokers[1].kill().unwrap();
-    // The first is on its way already when the others are given up.
+    // The first dead letter is already being written when the other records are rejected.
     assert_eq!(one.acknowledge(&[(0, 0, REJECT)]), ErrorCode::None);
     assert_eq!(one.acknowledge(&[(1, 2, REJECT)]), ErrorCode::None);
     assert_eq!(offsets::delete_records(&mut client, 3), 3);
@@ -204,7 +207,7 @@ fn letters_that_wait_outlast_their_records() {
 
 #[test]
 fn letters_that_wait_are_left_to_the_next_leader() {
-    let Some((mut cluster, [mut client, _])) = of(3, "letters-left", "") else { return };
+    let Some((mut cluster, [mut client, _])) = of(3, "dlq-handover", "") else { return };
     let place = |leaders: [i64; 2]| {
         move |it: &Partition| match it.topic.as_str() {
             "t" => leaders.into(),
@@ -262,7 +265,7 @@ fn a_group_can_be_deleted_after_a_topic_that_it_has_read() {
     assert_eq!(one.fetch(5), []);
     offsets::leave(&mut one);
     cluster.corelog(&["topic", "delete", "t"]).unwrap();
-    crate::retention::until("the state goes", || {
+    crate::retention::until("the share state is deleted", || {
         cluster.brokers[1].plan.metric("corelog_share_states").unwrap() == 0.0
     });
     assert_eq!(offsets::delete(&mut client), ErrorCode::None);
@@ -271,7 +274,7 @@ fn a_group_can_be_deleted_after_a_topic_that_it_has_read() {
 
 #[test]
 fn acknowledgements_count_though_the_keeper_of_the_state_stands_still() {
-    let Some((mut cluster, [mut client, _])) = two("keeper-still", "") else { return };
+    let Some((mut cluster, [mut client, _])) = two("share-coordinator-paused", "") else { return };
     set(&mut client, &[("share.auto.offset.reset", "earliest")]);
     produce(&mut client, 10);
     cluster.prefer(PATIENCE, |it| if it.topic == STATES { vec![2, 1] } else { vec![1] }).unwrap();
@@ -287,7 +290,7 @@ fn acknowledgements_count_though_the_keeper_of_the_state_stands_still() {
 
 #[test]
 fn a_state_goes_with_its_topic_though_its_keeper_was_away() {
-    let Some((mut cluster, [mut client, _])) = two("keeper-away", STATES) else { return };
+    let Some((mut cluster, [mut client, _])) = two("share-coordinator-down", STATES) else { return };
     produce(&mut client, 1);
     let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
     assert_eq!(one.fetch(5), []);
@@ -298,7 +301,7 @@ fn a_state_goes_with_its_topic_though_its_keeper_was_away() {
     cluster.brokers[1].kill().unwrap();
     cluster.corelog(&["topic", "delete", "t"]).unwrap();
     for _ in 0..2 {
-        // The second time it is not even read any more.
+        // On the second start, the state is no longer even loaded.
         cluster.brokers[1].start().unwrap();
         let deadline = Instant::now() + PATIENCE;
         while states(&cluster) > 0.0 {
@@ -310,7 +313,8 @@ fn a_state_goes_with_its_topic_though_its_keeper_was_away() {
     end_cluster(cluster);
 }
 
-/// What is handed out and not wanted comes back with one delivery more, and is given up after five.
+/// Records that are acquired but unused are released with a higher delivery count, and are archived
+/// after five deliveries.
 #[test]
 fn members_that_take_one_record_each_get_all_of_them() {
     let Some((cluster, _)) = two("one-each", "") else { return };
@@ -323,7 +327,7 @@ fn members_that_take_one_record_each_get_all_of_them() {
         for _ in 0..EACH {
             let deadline = Instant::now() + PATIENCE;
             let mut produce = || wire.produce("jobs", partition, &batch(&[now_ms()])).unwrap().0;
-            // The broker may hear a moment later than others that it leads.
+            // The broker may learn that it is the leader slightly later than the others.
             while produce() != 0 {
                 assert!(Instant::now() < deadline, "{} does not lead", broker.plan.kafka);
             }
@@ -342,7 +346,7 @@ fn another_leader_hands_out_what_was_not_finished_and_nothing_else() {
     set(&mut client, &[("share.auto.offset.reset", "earliest")]);
     let mut one = Member::with(Client::connect(cluster.brokers[0].plan.kafka), "one");
     produce(&mut client, 10);
-    // The partition and its state both lose their leader.
+    // Both the partition and its share state lose their leader.
     let moves = |it: &Partition| it.topic == "t" || it.topic == STATES;
     cluster.prefer(PATIENCE, |it| if moves(it) { vec![2, 1] } else { vec![1] }).unwrap();
     let fetch_at = |one: &mut Member, port| {

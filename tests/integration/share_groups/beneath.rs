@@ -1,5 +1,5 @@
-//! The log changes beneath a group that works: transactions end, compaction, retention and people take records away. The group
-//! always gets to the end.
+//! A share group must reach the log end while the log changes under it: transactions complete, and
+//! compaction, retention or DeleteRecords remove records.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::*;
 use crate::retention::{first_offset, until};
 use crate::transactions::{Dialect, Producer, settled};
 
-/// Takes what it can get and accepts it; gives the offsets.
+/// Fetches and accepts the available records. Returns their offsets.
 fn work(member: &mut Member) -> BTreeSet<i64> {
     let got = member.fetch(500);
     let acks: Vec<_> = got.iter().map(|(first, last, _)| (*first, *last, ACCEPT)).collect();
@@ -22,7 +22,7 @@ fn work(member: &mut Member) -> BTreeSet<i64> {
     got.into_iter().flat_map(|(first, last, _)| first..=last).collect()
 }
 
-/// Works until nothing is left below `end`, and gives the offsets that were handed out.
+/// Consumes until no record below `end` is left, and returns the delivered offsets.
 fn finish(client: &mut Client, member: &mut Member, end: i64) -> BTreeSet<i64> {
     let deadline = Instant::now() + PATIENCE;
     let mut all = BTreeSet::new();
@@ -30,17 +30,17 @@ fn finish(client: &mut Client, member: &mut Member, end: i64) -> BTreeSet<i64> {
     loop {
         all.extend(work(member));
         let (start, lag) = progress(client).expect("the group is there");
-        // What Kafka tells of the start is one write behind.
+        // The start offset that Apache Kafka reports lags by one write.
         if lag == 0 && (start == end || is_foreign()) {
             return all;
         }
-        assert!(Instant::now() < deadline, "it stands at {start} of {end}, {lag} left");
+        assert!(Instant::now() < deadline, "stuck at {start} of {end}, {lag} left");
     }
 }
 
 #[test]
 fn transactions_hold_up_only_who_wants_committed_records() {
-    // Committed at 1, aborted at 3, open at 6; the ends of the first two are at 2 and 4.
+    // Offset 1 is committed, 3 is aborted and 6 is open; the first two markers are at 2 and 4.
     let cases =
         [("read_uncommitted", &[0, 1, 3, 5, 6][..], &[][..]), ("read_committed", &[0, 1, 5], &[6])];
     for (isolation, before, after) in cases {
@@ -57,7 +57,7 @@ fn transactions_hold_up_only_who_wants_committed_records() {
         assert_eq!(producer.send("open"), ErrorCode::None);
 
         let are_records = |offsets: BTreeSet<i64>| -> Vec<i64> {
-            // The ends of transactions may be handed out with what lies around them.
+            // Acquired ranges may include the offsets of transaction markers.
             offsets.into_iter().filter(|offset| ![2, 4, 7].contains(offset)).collect()
         };
         let mut got = BTreeSet::new();
@@ -111,7 +111,7 @@ fn what_compaction_takes_away_holds_nobody_up() {
     assert_eq!(one.fetch(4), [(0, 3, 1)]);
     assert_eq!(two.fetch(10), [(4, 9, 1)]);
     assert_eq!(two.acknowledge(&[(4, 9, RELEASE)]), ErrorCode::None);
-    // Whole segments, so that the first one can be compacted.
+    // Fill whole segments, so that the first one can be compacted.
     for key in ["a", "b", "c", "d"] {
         write(&mut client, &batch(1, key, &vec![7; 700_000]));
     }
@@ -121,7 +121,7 @@ fn what_compaction_takes_away_holds_nobody_up() {
     {
         assert!(Instant::now() < deadline, "nothing is compacted");
     }
-    // What it has in flight is not there any more, and neither is most of what was given back.
+    // Compaction has removed the in-flight records and most of the released ones.
     assert_eq!(one.acknowledge(&[(0, 2, RELEASE), (3, 3, REJECT)]), ErrorCode::None);
     finish(&mut client, &mut two, 14);
     let (_, value, headers) = letters(&mut client, "dlq.t", 1).remove(0);
@@ -144,7 +144,7 @@ fn what_retention_takes_away_holds_nobody_up() {
     let mut one = Member::join(&server, "one");
     assert_eq!(one.fetch(10), [(0, 9, 1)]);
     assert_eq!(one.acknowledge(&[(3, 3, ACCEPT), (5, 9, RELEASE)]), ErrorCode::None);
-    // Some are done, some in flight, and some wait for the next member.
+    // Now some records are accepted, some in flight, and some available again.
     until("retention deletes all", || first_offset(&mut client, "t") == 10);
     produce(&mut client, 1);
     assert_eq!(finish(&mut client, &mut one, 11), BTreeSet::from([10]));
@@ -157,7 +157,7 @@ fn a_group_goes_on_where_people_have_cut_the_log() {
     let mut one = Member::join(&server, "one");
     one.exactly = true;
     assert_eq!(one.fetch(4), [(0, 3, 1)]);
-    // All that it has in flight, and all that it could still get.
+    // Delete all in-flight and all available records.
     assert_eq!(delete_records(&mut client, 10), 10);
     produce(&mut client, 2);
     assert_eq!(finish(&mut client, &mut one, 12), BTreeSet::from([10, 11]));

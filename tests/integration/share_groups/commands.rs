@@ -16,7 +16,7 @@ fn corelog(server: &Server, arguments: &[&str]) -> Command {
     command
 }
 
-/// What a command that ends by itself prints.
+/// Runs a command to completion, asserts success and returns its stdout.
 fn said(server: &Server, arguments: &[&str]) -> String {
     let output = corelog(server, arguments).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -24,7 +24,7 @@ fn said(server: &Server, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The offsets that a member prints which takes some records.
+/// Runs `corelog consume --share` and returns the offsets it printed.
 fn taken(server: &Server, more: &[&str]) -> Vec<i64> {
     let shape = ["consume", "t", "--share", "g", "--quiet", "--format", "%o\\n"];
     let lines = said(server, &[&shape[..], more].concat());
@@ -48,7 +48,7 @@ fn a_queue_is_worked_off_described_and_reset_by_commands() {
     assert_eq!(taken(&server, &["--count", "1", "--reject"]), [3]);
     assert_eq!(letters(&mut client, "dlq.t", 1).len(), 1);
 
-    // A member that takes some and says nothing.
+    // A member that acquires records without acknowledging them.
     let mut one = Member::join(&server, "one");
     one.exactly = true;
     assert_eq!(one.fetch(2), [(4, 5, 1)]);
@@ -65,7 +65,7 @@ fn a_queue_is_worked_off_described_and_reset_by_commands() {
     let text = said(&server, &["group", "describe", "g"]);
     assert!(text.starts_with("share group g  Stable  1 members  6 records left"), "{text}");
     assert!(
-        text.contains("2 in flight") && text.contains("dead letters go to dlq.t: 1 "),
+        text.contains("2 in flight") && text.contains("DLQ topic dlq.t: 1 "),
         "{text}"
     );
 
@@ -94,7 +94,7 @@ fn settings_of_a_group_are_changed_and_shown_by_commands() {
     produce(&mut client, 2);
     let (reset, limit) = ("share.auto.offset.reset", "share.delivery.count.limit");
     let (earliest, twice) = (format!("{reset}=earliest"), format!("{limit}=2"));
-    // Before the group is there.
+    // Configs can be set before the group exists.
     said(&server, &["group", "alter", "g", "--set", &earliest, "--set", &twice]);
     assert_eq!(taken(&server, &["--count", "2"]), [0, 1]);
     assert_eq!(described(&server)["configs"], serde_json::json!({ reset: "earliest", limit: "2" }));
@@ -144,7 +144,7 @@ fn what_was_not_written_out_goes_to_others() {
         return;
     }
     let (server, mut client) = begin(&[]);
-    // More than a pipe takes, in several batches.
+    // More data than fits in a pipe buffer, in several batches.
     for _ in 0..30 {
         write(&mut client, &large());
     }
@@ -160,12 +160,12 @@ fn what_was_not_written_out_goes_to_others() {
     let whole = rest.lines().filter(|line| line.ends_with(&"v".repeat(10_000)));
     let offset = |line: &str| line.split(' ').next().unwrap().parse::<i64>().unwrap();
     let mut seen: BTreeSet<i64> = whole.map(offset).chain([0]).collect();
-    assert!(seen.len() < 30, "its output was not in its way");
+    assert!(seen.len() < 30, "stdout never blocked");
     seen.extend(taken(&server, &["--idle-timeout", "1s"]));
-    assert!(seen.into_iter().eq(0..30), "some were left out");
+    assert!(seen.into_iter().eq(0..30), "records were skipped");
 }
 
-/// A record whose value is long.
+/// Builds a batch with one 10 kB record.
 fn large() -> Vec<u8> {
     let mut batch = protocol::batch::builder::BatchBuilder::new(protocol::batch::Compression::None);
     batch.append(None, Some(&[b'v'; 10_000]), &[], now_ms()).unwrap();

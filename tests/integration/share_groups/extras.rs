@@ -1,4 +1,5 @@
-//! Dead letters; and what other brokers do not offer: order by key, rests between deliveries, and delivery at a time.
+//! Dead-letter queues, and Corelog's share group extensions: per-key ordering, redelivery delay and
+//! scheduled delivery.
 
 use protocol::batch::builder::BatchBuilder;
 use protocol::batch::records::Header;
@@ -10,14 +11,14 @@ use protocol::kafka::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchT
 
 use super::*;
 
-/// A record as it arrives: key, value, and headers as `name=value`.
+/// A fetched record: key, value, and headers as `name=value`.
 pub(super) type Letter = (Option<String>, Option<String>, Vec<String>);
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// Waits for so many records of a topic.
+/// Waits until `topic` has at least `count` records, and returns all of them.
 pub(super) fn letters(client: &mut Client, topic: &str, count: usize) -> Vec<Letter> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -34,7 +35,7 @@ pub(super) fn letters(client: &mut Client, topic: &str, count: usize) -> Vec<Let
         };
         let answer = client.ask(Api::Fetch, 11, &request);
         let body = answer.read::<FetchResponse<'_>>();
-        // A topic that is not there yet has none.
+        // A topic that does not exist yet has no records.
         let mut rest = body.responses[0].partitions[0].records.unwrap_or_default();
         let mut all = Vec::new();
         while let Ok((batch, behind)) = RawBatch::split_first(rest) {
@@ -50,7 +51,7 @@ pub(super) fn letters(client: &mut Client, topic: &str, count: usize) -> Vec<Let
         if all.len() >= count {
             return all;
         }
-        assert!(Instant::now() < deadline, "{} of {count} letters", all.len());
+        assert!(Instant::now() < deadline, "{} of {count} records", all.len());
     }
 }
 
@@ -89,7 +90,7 @@ fn rejected_records_arrive_in_the_dead_letter_queue() {
     assert_eq!(letters(&mut client, "dlq.t", 1), [letter]);
 }
 
-/// A worker that falls over one record gives back all that came with it.
+/// A consumer that fails on one record releases all records that it fetched with it.
 #[test]
 fn a_poison_record_among_500_is_given_up_alone() {
     const POISON: i64 = 123;
@@ -142,7 +143,7 @@ fn a_queue_is_made_when_it_is_needed_if_the_broker_may() {
     assert_eq!(one.wait_for_some(5), [(0, 1, 1)]);
     assert_eq!(one.acknowledge(&[(0, 0, ACCEPT), (1, 1, REJECT)]), ErrorCode::None);
     let letter = letters(&mut client, "dlq.new", 1).remove(0);
-    assert_eq!((letter.0, letter.1), (None, None), "nobody wanted a copy");
+    assert_eq!((letter.0, letter.1), (None, None), "copying the record is disabled");
     assert!(letter.2.contains(&"__dlq.errors.offset=1".to_owned()), "{:?}", letter.2);
     let resource = DescribeConfigsResource {
         resource_type: 2,
@@ -176,7 +177,7 @@ fn a_queue_that_is_not_there_holds_nobody_up() {
     assert_eq!(one.wait_for_some(5), [(2, 2, 1)]);
 }
 
-/// A batch of records with these keys, and a header if it is not empty.
+/// Builds a batch with one record per key. Each record gets the header unless its name is empty.
 fn keyed(keys: &[&str], (name, value): (&str, &str)) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     let header = [Header { key: name.as_bytes(), value: Some(value.as_bytes()) }];
@@ -207,7 +208,7 @@ fn room_in_a_full_window_goes_to_the_member_that_waits() {
     idle.wait_ms = 10_000;
     let waiting = std::thread::spawn(move || (idle.fetch(500), idle));
     while waits() == before {
-        assert!(Instant::now() < deadline, "nobody waits");
+        assert!(Instant::now() < deadline, "the fetch never started waiting");
     }
     assert_eq!(busy.fetch_and(500, &[(0, 99, ACCEPT)]), Ok(vec![]));
     assert_eq!(waiting.join().unwrap().0, [(100, 199, 1)]);
@@ -225,7 +226,7 @@ fn a_fetch_that_outlives_its_session_takes_nothing() {
     let waiting = std::thread::spawn(move || (gone.fetch(5), gone));
     let deadline = Instant::now() + PATIENCE;
     while server.plan.metric("corelog_fetch_waits_total").unwrap() == 0.0 {
-        assert!(Instant::now() < deadline, "nobody waits");
+        assert!(Instant::now() < deadline, "the fetch never started waiting");
     }
     assert_eq!(closing.acknowledge_as(-1, &[]), ErrorCode::None);
     produce(&mut client, 3);
@@ -275,7 +276,7 @@ fn records_rest_and_wait_for_their_time() {
     let (began, due) = (Instant::now(), (now_ms() + 700).to_string());
     write(&mut client, &keyed(&["a"], ("due", &due)));
     produce(&mut client, 1);
-    // Others go ahead.
+    // Later records overtake the scheduled one.
     assert_eq!(one.wait_for_some(9), [(2, 2, 1)]);
     assert_eq!(one.wait_for_some(9), [(1, 1, 1)]);
     assert!(began.elapsed() >= Duration::from_millis(650), "{:?}", began.elapsed());
@@ -295,9 +296,9 @@ fn a_record_rests_though_its_only_member_is_gone() {
     let mut two = Member::join(&server, "two");
     assert_eq!(two.wait_for_some(9), [(0, 0, 2)]);
     assert!(began.elapsed() >= Duration::from_millis(1_450), "{:?}", began.elapsed());
-    // When the rest is over and nobody has come, the partition costs nothing again.
+    // Once the delay has passed and no member remains, the share-partition is unloaded.
     assert_eq!(two.acknowledge_as(-1, &[(0, 0, RELEASE)]), ErrorCode::None);
-    crate::retention::until("the window is forgotten", || {
+    crate::retention::until("the share-partition is unloaded", || {
         server.plan.metric("corelog_share_partitions").unwrap() == 0.0
     });
 }
@@ -319,7 +320,7 @@ fn scattered_rejections_go_to_the_queue_together() {
     assert_eq!(one.acknowledge(&Vec::from_iter((0..1_200).map(say))), ErrorCode::None);
     let offsets = letters(&mut client, "dlq.t", 600).into_iter().map(|mut it| it.2.remove(2));
     assert!(offsets.eq((0..1_200).step_by(2).map(|at| format!("__dlq.errors.offset={at}"))));
-    assert!(groups() - before < 60.0, "{} durable writes for 600 letters", groups() - before);
+    assert!(groups() - before < 60.0, "{} durable writes for 600 dead letters", groups() - before);
 }
 
 #[test]

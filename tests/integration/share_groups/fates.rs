@@ -1,26 +1,28 @@
-//! What becomes of a record that a member has, by what is said of it and when: the same here and in Apache Kafka.
+//! Checks that the type and timing of an acknowledgement affect an acquired record as they do in
+//! Apache Kafka.
 
 use super::*;
 
-/// Short, so that nobody waits for long; the shortest that Kafka takes.
+/// The acquisition lock duration: short, to keep the test fast, but accepted by Kafka.
 const LOCK: Duration = Duration::from_secs(2);
 
-/// A record's offset; what its member says of it at once, and what that is answered; how often it was handed out when the next
-/// member gets it, and how much of the lock's time that takes at least.
+/// A test case: the record's offset; the acknowledgement sent at once, if any; the expected error
+/// code; and, if the record is redelivered, its delivery count and the minimum delay in lock
+/// durations.
 type Fate = (i64, Option<i8>, ErrorCode, Option<(i16, u32)>);
 
 const FATES: [Fate; 6] = [
     (0, Some(ACCEPT), ErrorCode::None, None),
     (1, Some(RELEASE), ErrorCode::None, Some((2, 0))),
     (2, Some(REJECT), ErrorCode::None, None),
-    // Nothing is said of it.
+    // Never acknowledged.
     (3, None, ErrorCode::None, Some((2, 1))),
-    // It is renewed when half of the time is over.
+    // Renewed halfway through the lock duration.
     (4, None, ErrorCode::None, Some((2, 1))),
     (5, Some(9), ErrorCode::InvalidRequest, Some((2, 1))),
 ];
 
-/// The one of which the first member speaks again when the second has it.
+/// The offset that the first member acknowledges after the second has acquired it.
 const LATE: i64 = 5;
 
 #[test]
@@ -34,7 +36,7 @@ fn what_becomes_of_a_record_is_what_was_said_in_time() {
     let lock = ("share.record.lock.duration.ms", lock_ms.as_str());
     set(&mut client, &[("share.auto.offset.reset", "earliest"), lock]);
     for _ in FATES {
-        // A batch for each, so that none has to do with another.
+        // One batch per record, so that the cases are independent.
         produce(&mut client, 1);
     }
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
@@ -49,7 +51,7 @@ fn what_becomes_of_a_record_is_what_was_said_in_time() {
             assert_eq!(one.acknowledge(&[(offset, offset, said)]), answer, "{offset}");
         }
     }
-    // The others come to the next member in their time.
+    // The remaining records are redelivered to the second member when they are due.
     let mut next = Vec::new();
     let wanted = FATES.iter().filter_map(|fate| Some((fate.0, fate.3?)));
     let wanted: Vec<(i64, (i16, u32))> = wanted.collect();
@@ -63,7 +65,7 @@ fn what_becomes_of_a_record_is_what_was_said_in_time() {
         }
         for (offset, count) in each(&two.fetch(100)) {
             next.push(((offset, count), Instant::now()));
-            // Its time runs, too.
+            // Accept at once, since the second member's locks expire too.
             if offset != LATE {
                 assert_eq!(two.acknowledge(&[(offset, offset, ACCEPT)]), ErrorCode::None);
             }
@@ -73,11 +75,11 @@ fn what_becomes_of_a_record_is_what_was_said_in_time() {
         let ((_, found), at) = next.iter().find(|((at, _), _)| *at == offset).expect("it came");
         let from = renewed.filter(|_| offset == 4).unwrap_or(began);
         assert_eq!(*found, count, "{offset}");
-        // The lock began before the first member had the answer.
+        // The lock started shortly before the first member received the response.
         let least = (LOCK * locks).saturating_sub(Duration::from_millis(300));
         assert!(at.duration_since(from) >= least, "{offset} after {:?}", at.duration_since(from));
     }
-    // It is too late for the first member to say anything, until everybody is done with it.
+    // The first member's late acknowledgement fails until the record is finished.
     let late = [(LATE, LATE, ACCEPT)];
     assert_eq!(one.acknowledge(&late), ErrorCode::InvalidRecordState);
     assert_eq!(two.acknowledge(&late), ErrorCode::None);
@@ -85,7 +87,7 @@ fn what_becomes_of_a_record_is_what_was_said_in_time() {
     assert_eq!(two.fetch(100), []);
 }
 
-/// Single records, each with how often it was handed out.
+/// Expands ranges into single offsets with their delivery counts.
 fn each(got: &Got) -> Vec<(i64, i16)> {
     got.iter().flat_map(|(first, last, count)| (*first..=*last).map(|at| (at, *count))).collect()
 }

@@ -1,4 +1,4 @@
-//! How far a group has come, as tools see and change it; and logs that lose records beneath it.
+//! Tests describing, altering and deleting share group offsets, and deleting records under a group.
 
 use protocol::kafka::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
@@ -18,10 +18,10 @@ use protocol::kafka::list_groups::{ListGroupsRequest, ListGroupsResponse};
 
 use super::*;
 
-/// What a group that is not there, or has never read, is taken to tell.
+/// The start offset and lag reported for a group that does not exist or has never consumed.
 const NOTHING: (i64, i64) = (-1, -1);
 
-/// Start and lag of the group in `t`.
+/// Returns the group's start offset and lag in topic `t`.
 pub(super) fn progress(client: &mut Client) -> Result<(i64, i64), ErrorCode> {
     let groups = vec![ShareOffsetsGroup { group_id: "g", topics: None }];
     let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
@@ -68,7 +68,7 @@ pub(super) fn leave(member: &mut Member) {
     leave_group(member);
 }
 
-/// Its session stays.
+/// Leaves the group without closing the share session.
 fn leave_group(member: &mut Member) {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g",
@@ -122,7 +122,7 @@ fn offsets_are_told_and_set_while_nobody_reads() {
 #[test]
 fn a_group_that_is_not_there_begins_where_it_is_told_to() {
     let (server, mut client) = begin(&[]);
-    // Else it would begin at the end.
+    // Without an altered offset, the group would start at the log end.
     set(&mut client, &[("share.auto.offset.reset", "latest")]);
     produce(&mut client, 10);
     find_home(&mut client, "g");
@@ -135,7 +135,7 @@ fn a_group_that_is_not_there_begins_where_it_is_told_to() {
     let body = answer.read::<AlterShareGroupOffsetsResponse<'_>>();
     let code = body.responses[0].partitions[0].error_code;
     assert_eq!((body.error_code, code), (ErrorCode::None, ErrorCode::UnknownTopicOrPartition));
-    assert_eq!(delete(&mut client), ErrorCode::GroupIdNotFound, "that makes no group");
+    assert_eq!(delete(&mut client), ErrorCode::GroupIdNotFound, "a failed request must not create the group");
 
     assert_eq!(go_on_from(&mut client, 4), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((4, 6)));
@@ -143,7 +143,7 @@ fn a_group_that_is_not_there_begins_where_it_is_told_to() {
     assert_eq!(one.wait_for_some(10), [(4, 9, 1)]);
 }
 
-/// Deletes the records of `t` below an offset, and says where it begins then.
+/// Deletes the records of topic `t` below `offset`, and returns the new log start offset.
 pub(super) fn delete_records(client: &mut Client, offset: i64) -> i64 {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: "t", partitions }];
@@ -161,13 +161,13 @@ fn records_that_are_deleted_hold_nobody_up() {
     assert_eq!(one.fetch(3), [(0, 2, 1)]);
     assert_eq!(delete_records(&mut client, 5), 5);
     assert_eq!(two.fetch(10), [(5, 9, 1)]);
-    // What it has is gone, and that is no error.
+    // Acknowledging records that were deleted is not an error.
     assert_eq!(one.acknowledge(&[(0, 2, ACCEPT)]), ErrorCode::None);
     assert_eq!(two.acknowledge(&[(5, 9, ACCEPT)]), ErrorCode::None);
     assert_eq!(progress(&mut client), Ok((10, 0)));
 }
 
-/// As that of a member that stands still, and that its group has given up.
+/// Such a session is left by a paused member that its group has expired.
 #[test]
 fn offsets_are_set_and_deleted_though_a_session_is_left() {
     if is_foreign() {

@@ -1,4 +1,4 @@
-//! Which member gets which record, and when.
+//! Tests which member acquires which record, and when.
 
 use std::thread;
 
@@ -10,7 +10,7 @@ fn records_go_to_whoever_is_free_and_come_back() {
     produce(&mut client, 6);
     produce(&mut client, 4);
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
-    // To the end of a batch.
+    // Acquisition extends to the end of the batch.
     assert_eq!(one.fetch(3), [(0, 5, 1)]);
     two.exactly = true;
     assert_eq!(two.fetch(3), [(6, 8, 1)]);
@@ -18,10 +18,10 @@ fn records_go_to_whoever_is_free_and_come_back() {
         one.acknowledge(&[(0, 3, ACCEPT), (4, 4, RELEASE), (5, 5, REJECT)]),
         ErrorCode::None
     );
-    // What came back goes first.
+    // Released records are delivered first.
     assert_eq!(two.fetch_and(5, &[(6, 7, ACCEPT)]), Ok(vec![(4, 4, 2), (9, 9, 1)]));
     assert_eq!(one.fetch(5), []);
-    // A member that leaves gives everything back at once.
+    // Closing a session releases all its records immediately.
     assert_eq!(two.acknowledge_as(-1, &[(4, 4, ACCEPT)]), ErrorCode::None);
     assert_eq!(one.wait_for_some(5), [(8, 9, 2)]);
     assert_eq!(one.acknowledge(&[(8, 9, ACCEPT)]), ErrorCode::None);
@@ -34,7 +34,7 @@ fn a_waiting_member_hears_of_new_records_and_of_those_given_back() {
     produce(&mut client, 2);
     let (mut one, mut two) = (Member::join(&server, "one"), Member::join(&server, "two"));
     assert_eq!(one.fetch(5), [(0, 1, 1)]);
-    // It would wait for much longer than this test may take.
+    // Far longer than the test may take, so the fetch must be woken.
     two.wait_ms = 60_000;
     let began = Instant::now();
     let two = thread::spawn(move || {
@@ -53,7 +53,7 @@ fn a_waiting_member_hears_of_new_records_and_of_those_given_back() {
     produce(&mut client, 1);
     let (mut two, got) = two.join().unwrap();
     assert_eq!(got, [(2, 2, 1)]);
-    // The connection goes, and with it the member.
+    // Closing the connection releases the member's records.
     one.wait_ms = 60_000;
     let one = thread::spawn(move || one.fetch(5));
     thread::sleep(Duration::from_millis(50));
@@ -73,7 +73,7 @@ fn a_kill_takes_back_nothing_that_was_accepted() {
     assert_eq!(one.acknowledge(&said), ErrorCode::None);
     server.kill_and_restart();
     let mut two = Member::join(&server, "two");
-    // Who had the others is forgotten, and that they were handed out.
+    // Unacknowledged acquisitions are not persisted, so their delivery count restarts.
     let expected = [(2, 2, 2), (3, 4, 1), (6, 6, 1), (8, 9, 1)];
     assert_eq!(two.wait_for_some(100), expected);
     let rest = [(2, 4, ACCEPT), (6, 6, ACCEPT), (8, 9, ACCEPT)];

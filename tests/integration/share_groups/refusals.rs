@@ -1,4 +1,4 @@
-//! What is refused, and with which code.
+//! Invalid share group requests and their error codes.
 
 use protocol::kafka::heartbeat::HeartbeatRequest;
 use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
@@ -13,7 +13,7 @@ fn sessions_are_counted() {
     one.epoch = 1;
     assert_eq!(one.fetch_and(5, &[]), Err(ErrorCode::ShareSessionNotFound));
     one.epoch = 0;
-    // The first request of a session has nothing to say of records.
+    // The first request of a session must not contain acknowledgements.
     assert_eq!(one.fetch_and(5, &[(0, 0, ACCEPT)]), Err(ErrorCode::InvalidRequest));
     one.epoch = 0;
     assert_eq!(one.fetch(5), []);
@@ -35,7 +35,7 @@ fn nobody_speaks_for_others() {
     assert_eq!(two.acknowledge(&[(7, 7, ACCEPT)]), ErrorCode::InvalidRequest);
     assert_eq!(one.acknowledge(&[(0, 0, 9)]), ErrorCode::InvalidRequest);
     assert_eq!(one.acknowledge(&[(0, 2, ACCEPT)]), ErrorCode::None);
-    // What is finished is no error, whoever says it.
+    // Acknowledging finished records is not an error, for any member.
     assert_eq!(two.acknowledge(&[(0, 2, RELEASE)]), ErrorCode::None);
     assert_eq!(two.fetch(5), []);
 }
@@ -55,7 +55,7 @@ fn a_group_has_one_type_for_ever() {
     let answer = client.ask(Api::JoinGroup, 3, &request);
     let told = answer.read::<JoinGroupResponse<'_>>();
     assert_eq!(told.error_code, ErrorCode::InconsistentGroupProtocol);
-    // And the other way round.
+    // Likewise, a share member cannot join a classic group.
     let request = JoinGroupRequest { group_id: "other", ..request };
     find_home(&mut client, "other");
     let answer = client.ask(Api::JoinGroup, 3, &request);
@@ -92,7 +92,8 @@ fn whoever_reads_too_much_is_held_back() {
     assert_eq!(set, ErrorCode::None);
     let mut one = Member::join(&server, "one");
     assert_eq!(one.wait_for_some(1), [(0, 0, 1)]);
-    // At 1,000 bytes a second it owes 90 s, but its locks would end before.
+    // At 1,000 bytes/s the throttle would be 90 s, but it is capped so that the locks do not
+    // expire.
     assert_eq!(one.held_back_ms, 10_000);
 }
 

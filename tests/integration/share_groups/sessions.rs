@@ -1,4 +1,5 @@
-//! Sessions over several partitions, and acknowledgements for partitions outside of them.
+//! Share sessions that span several partitions, and acknowledgements for partitions outside the
+//! session.
 
 use std::collections::BTreeSet;
 

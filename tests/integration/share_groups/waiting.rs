@@ -1,4 +1,5 @@
-//! Members that wait for records. Their connections are on either shard, as the kernel pleases, so there are many of them.
+//! Share fetches that wait for records. The kernel decides which shard gets each connection, so the
+//! tests use many members to cover both.
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ use crate::transactions::{Dialect, Producer};
 
 const MEMBERS: usize = 12;
 
-/// Has a member ask for records and returns when its request waits.
+/// Sends a share fetch and returns once the broker has queued it.
 pub(super) fn stand_in_line(
     plan: &Plan,
     member: &mut Member,
@@ -32,7 +33,7 @@ fn waiting(plan: &Plan) -> f64 {
     plan.metric("corelog_waiting_fetches").unwrap()
 }
 
-/// A broker with two shards, and members that have found nothing to do.
+/// Starts a broker with two shards, and members whose first fetch returned nothing.
 fn idle() -> Option<(Server, Client, Vec<Member>)> {
     if is_foreign() {
         return None;
@@ -75,7 +76,7 @@ fn what_the_last_in_line_has_acknowledged_is_written_though_no_record_comes() {
     produce(&mut client, 1);
     assert_eq!(members[0].hear(line.remove(0)), Ok(vec![(0, 0, 1)]));
     let _waits = stand_in_line(&server.plan, &mut members[0], 1, &[(0, 0, ACCEPT)]);
-    until("the group has come further", || progress(&mut client) == Ok((1, 0)));
+    until("the start offset advances", || progress(&mut client) == Ok((1, 0)));
     assert_eq!(waiting(&server.plan), MEMBERS as f64);
 }
 
@@ -104,8 +105,8 @@ fn members_that_go_leave_the_line_and_their_records_to_the_next() {
     until("the others are gone", || waiting(&server.plan) == 2.0);
     members.clear();
     assert_eq!(last.hear(asked), Ok(vec![(0, 0, 2)]));
-    let away = || server.plan.metric("corelog_waiting_fetches_of_other_shards").unwrap();
-    until("nobody waits", || waiting(&server.plan) + away() == 0.0);
+    let away = || server.plan.metric("corelog_waiting_cross_shard_fetches").unwrap();
+    until("no fetch waits", || waiting(&server.plan) + away() == 0.0);
 }
 
 #[test]
@@ -113,9 +114,10 @@ fn the_whole_line_hears_that_its_topic_is_gone() {
     let Some((server, mut client, mut members)) = idle() else { return };
     let line = all_in_line(&server, &mut members);
     assert_eq!(delete_topic(&mut client, "t"), ErrorCode::None);
-    until("nobody waits", || waiting(&server.plan) == 0.0);
+    until("no fetch waits", || waiting(&server.plan) == 0.0);
     for (member, asked) in members.iter_mut().zip(line) {
-        // What it is told depends on whether its shard has heard; its next request is refused in any case.
+        // The response is empty or an error, depending on whether the member's shard has seen the
+        // deletion. Its next request fails either way.
         let told = member.hear(asked);
         assert!(told.as_ref().map_or(true, Vec::is_empty), "{told:?}");
     }
@@ -135,7 +137,7 @@ fn the_last_words_of_members_that_hang_up_at_once_count_and_nothing_is_left_of_t
             member.wait_ms = 60_000;
             member.ask(1, &[(offset, offset, ACCEPT)]);
         }
-        until("the window is forgotten", || metric("corelog_share_partitions") == 0.0);
+        until("the share-partition is unloaded", || metric("corelog_share_partitions") == 0.0);
         assert_eq!(progress(&mut client), Ok(((round + 1) * MEMBERS as i64, 0)));
         members.extend((0..MEMBERS).map(|it| Member::join(&server, &format!("m{round}-{it}"))));
     }

@@ -1,4 +1,4 @@
-//! What a producer is told that says how its transaction ends, or has partitions join: the whole table, as Apache Kafka has it.
+//! The full table of responses to EndTxn and to adding partitions, checked against Apache Kafka's.
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -7,7 +7,7 @@ use protocol::kafka::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTx
 use super::{Dialect, Producer, patiently, server};
 use crate::wire::Server;
 
-/// Where the transaction stands when the request comes.
+/// The transaction's state when the request arrives.
 #[derive(Debug, Clone, Copy)]
 enum Stand {
     Empty,
@@ -16,11 +16,11 @@ enum Stand {
     CompleteAbort,
 }
 
-/// With which epoch the request comes.
+/// The producer epoch in the request.
 #[derive(Debug, Clone, Copy)]
 enum Epoch {
     Current,
-    /// That of the transaction before, as in a request whose answer was lost.
+    /// The previous epoch, as in a retry after a lost response.
     Last,
     Next,
 }
@@ -37,7 +37,7 @@ impl Epoch {
 
 fn bring(server: &Server, id: &str, dialect: Dialect, stand: Stand) -> Producer {
     let mut producer = Producer::begin(server, id, dialect, 60_000);
-    // So that there is an epoch before the current one.
+    // Bump the epoch so that a previous epoch exists.
     assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
     let is_committed = match stand {
         Stand::Empty => return producer,
@@ -52,7 +52,8 @@ fn bring(server: &Server, id: &str, dialect: Dialect, stand: Stand) -> Producer 
     producer
 }
 
-/// Ends it with every epoch, committed and aborted; gives the codes, and by how much an answer raises the epoch.
+/// Commits and aborts with each epoch. Returns each error code and how much the response raised the
+/// epoch.
 fn ends(server: &Server, dialect: Dialect, stand: Stand) -> Vec<(ErrorCode, i16)> {
     let mut told = Vec::new();
     for epoch in [Epoch::Current, Epoch::Last, Epoch::Next] {
@@ -106,14 +107,14 @@ fn who_is_not_the_producer_of_an_id_is_told_so_as_by_apache_kafka() {
     type Change = fn(&mut Producer);
     let rows: [(&str, Change, ErrorCode); 5] = [
         (
-            "nobody's id",
+            "an unknown id",
             |it| "unheard-of".clone_into(&mut it.id),
             ErrorCode::InvalidProducerIdMapping,
         ),
         ("no id", |it| it.id.clear(), ErrorCode::InvalidRequest),
         ("another producer", |it| it.producer += 1_000, ErrorCode::InvalidProducerIdMapping),
         ("an old epoch", |it| it.epoch -= 1, ErrorCode::InvalidProducerEpoch),
-        ("an epoch that nobody has had", |it| it.epoch += 1, ErrorCode::InvalidProducerEpoch),
+        ("a future epoch", |it| it.epoch += 1, ErrorCode::InvalidProducerEpoch),
     ];
     for (number, (who, change, expected)) in rows.into_iter().enumerate() {
         let mut producer =

@@ -1,4 +1,4 @@
-//! How many transactions and transactional ids there may be, and for how long (S18, S23).
+//! Limits on the number and lifetime of transactions and transactional ids (S18, S23).
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -26,7 +26,7 @@ fn s18_transactional_ids_are_limited() {
     let codes: Vec<ErrorCode> = codes.collect();
     assert!(codes[..9].iter().all(|code| *code == ErrorCode::None), "{codes:?}");
     assert!(codes[9..].iter().all(|code| *code == ErrorCode::PolicyViolation), "{codes:?}");
-    // Those that are known go on.
+    // Existing ids keep working.
     producer.id = "0".to_owned();
     assert_eq!(patiently(|| producer.init(60_000)), ErrorCode::None);
 }
@@ -104,12 +104,12 @@ fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
     let mut seeded = Seeded::new(u64::from(std::process::id()) << 8 | 223);
     for dialect in DIALECTS {
         let port = place::free_port(&mut seeded).unwrap();
-        // One partition, so that all ids live on one shard.
+        // One partition, so that one shard owns all transactional ids.
         let config = format!(
             "[defaults]\n\"transaction.state.log.num.partitions\" = 1\n\
              [limits]\nopen-transactions-max = 3\nopen-transactions-per-user-max = 2\n\
              [users.alice]\npassword-file = \"password\"\n[users.bob]\npassword-file = \"password\"\n\
-             [[listeners]]\nname = \"LOGINS\"\naddress = \"127.0.0.1:{port}\"\n\
+             [[listeners]]\nname = \"SASL\"\naddress = \"127.0.0.1:{port}\"\n\
              protocol = \"SASL_PLAINTEXT\"\nmechanisms = [\"PLAIN\"]\n"
         );
         let mut fixture = Fixture::prepare("s23", &config);
@@ -122,11 +122,11 @@ fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
         let send = |producer: &mut Producer| producer.send("x");
         assert_eq!(alice.each_mut().map(send), [ErrorCode::None, ErrorCode::None, TOO_MANY]);
         assert_eq!(bob.each_mut().map(send), [ErrorCode::None, TOO_MANY]);
-        assert_eq!(send(&mut alice[0]), ErrorCode::None, "one that is open goes on");
+        assert_eq!(send(&mut alice[0]), ErrorCode::None, "an open transaction can continue");
         assert_eq!(alice[0].end(true), ErrorCode::None);
         assert_eq!(send(&mut alice[2]), ErrorCode::None, "{dialect:?}");
         assert_eq!(fixture.plan.metric("corelog_transactions_open").unwrap(), 3.0);
-        // Those that a start finds open count, too.
+        // Open transactions recovered at startup count too.
         fixture.kill();
         fixture.launch();
         assert_eq!(send(&mut begin("bob", "b2")), TOO_MANY);
@@ -134,7 +134,7 @@ fn s23_open_transactions_are_limited_for_each_user_and_for_all() {
     }
 }
 
-/// Each transactional id with its state.
+/// Returns each transactional id with its state.
 pub(super) fn states(client: &mut Client) -> Vec<String> {
     let mut states = Vec::new();
     let code = patiently(|| {
@@ -177,7 +177,7 @@ fn ids_expire_unless_their_transaction_is_open() {
         );
     }
     await_states(&mut open.client, &["open Ongoing"]);
-    // Tombstones keep them from coming back.
+    // Tombstones keep expired ids from reappearing after a restart.
     server.kill_and_restart();
     open.client = server.connect();
     assert_eq!(states(&mut open.client), ["open Ongoing"]);
@@ -207,7 +207,7 @@ fn s23_a_client_that_stands_still_holds_readers_up_for_its_timeout_only() {
     let began = Instant::now();
     let (seen, took) = (settled(&mut server.connect()), began.elapsed());
     signal("-CONT");
-    // Its input ends, and it tries to commit.
+    // Its stdin is closed, which makes it try to commit.
     assert!(!client.wait().unwrap().success());
     assert_eq!(seen, Seen { values: vec![], ends: (2, 2) });
     assert!(took < TIMEOUT + Duration::from_secs(10), "{took:?}");

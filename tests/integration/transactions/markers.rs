@@ -1,4 +1,4 @@
-//! A transaction completes whatever has become of the partition that waits for its marker.
+//! A transaction must complete whatever happens to a partition that still needs its marker.
 
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -12,7 +12,7 @@ use super::*;
 use crate::fixture::{end_cluster, start_cluster};
 use crate::rights::members::{Peer, refused};
 
-/// One copy, so that the coordinator is where the test wants it.
+/// One partition and one replica, so that tests can place the transaction coordinator.
 const SETTINGS: &str = "[defaults]\n\
     \"transaction.state.log.num.partitions\" = 1\n\
     \"transaction.state.log.replication.factor\" = 1\n\
@@ -30,7 +30,8 @@ fn connect(cluster: &Cluster, broker: usize) -> Client {
     Client::connect(cluster.brokers[broker].plan.kafka)
 }
 
-/// The coordinator is on the first broker, and the record of an open transaction on the second.
+/// Injects `fault` with the transaction coordinator on the first broker and an open transaction's
+/// record on the second.
 fn check(fate: Fate, dialect: Dialect) {
     let Some(mut cluster) = start_cluster(&format!("{fate:?}"), 2, SETTINGS) else { return };
     let mut client = connect(&cluster, 0);
@@ -101,7 +102,7 @@ fn a_topic_that_is_deleted_needs_no_marker() {
     DIALECTS.into_iter().for_each(|it| check(Fate::TopicIsDeleted, it));
 }
 
-/// Its sender may have given up, sent it again, and let the next transaction begin.
+/// The sender may have timed out, resent the marker, and let the next transaction start.
 #[test]
 fn a_marker_that_may_have_been_held_up_counts_only_when_it_is_sent_again() {
     if is_foreign() {
@@ -128,11 +129,12 @@ fn a_marker_that_may_have_been_held_up_counts_only_when_it_is_sent_again() {
     assert_eq!(settled_values(&server), ["1"]);
 }
 
-/// A producer whose coordinator is the first broker writes a record to the leader of its partition.
+/// Produces a record to the broker `leader`, then switches back to the transaction coordinator's
+/// connection.
 fn send_to(cluster: &Cluster, leader: usize, producer: &mut Producer, value: &str) {
     let coordinator = std::mem::replace(&mut producer.client, connect(cluster, leader));
     let sent = patiently(|| match producer.produce(value) {
-        // It may hear a moment later than others that it leads.
+        // The broker may learn that it is the leader slightly later than the others.
         ErrorCode::NotLeaderOrFollower => ErrorCode::NotEnoughReplicas,
         code => code,
     });
@@ -140,7 +142,8 @@ fn send_to(cluster: &Cluster, leader: usize, producer: &mut Producer, value: &st
     producer.client = coordinator;
 }
 
-/// Three brokers: the coordinator on the first, the first partition of `t` on the other two, its second on the first two.
+/// Starts three brokers. The transaction coordinator is on broker 1, partition 0 of `t` on brokers
+/// 2 and 3, and partition 1 on brokers 2 and 1.
 fn three(name: &str) -> Option<Cluster> {
     let cluster = start_cluster(name, 3, SETTINGS)?;
     let mut client = connect(&cluster, 0);
@@ -164,7 +167,7 @@ fn a_partition_that_cannot_commit_holds_up_no_other_marker() {
         send_to(&cluster, 1, &mut producer, "1");
         producer
     });
-    // Without a controller the follower stays in sync.
+    // Pause the controller so that the paused follower stays in the ISR.
     cluster.coordinators[0].pause().unwrap();
     cluster.brokers[2].pause().unwrap();
     let began = Instant::now();
@@ -192,19 +195,19 @@ fn a_marker_that_an_unclean_election_takes_leaves_its_transaction_open_on_every_
     cluster.brokers[1].stop().unwrap();
     cluster.brokers[2].start().unwrap();
     let deadline = Instant::now() + PATIENCE;
-    // There is no election before the leader is fenced.
+    // The election fails until the old leader is fenced.
     while !cluster
         .corelog(&["cluster", "elect", "--unclean", "t:0"])
         .is_ok_and(|it| it.starts_with('1'))
     {
-        assert!(Instant::now() < deadline, "nobody is elected");
+        assert!(Instant::now() < deadline, "no leader was elected");
     }
     cluster.brokers[1].start().unwrap();
     cluster.prefer(PATIENCE, |it| vec![if it.topic == "t" { 2 } else { 1 }]).unwrap();
     let mut reader = connect(&cluster, 1);
     let deadline = Instant::now() + PATIENCE;
     while latest(&mut reader, 0) != 1 {
-        assert!(Instant::now() < deadline, "it does not lead");
+        assert!(Instant::now() < deadline, "the broker did not become leader");
     }
     assert_eq!(read(&mut reader, true), Seen { values: vec![], ends: (0, 1) });
     end_cluster(cluster);

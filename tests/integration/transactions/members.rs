@@ -1,4 +1,5 @@
-//! A transaction commits offsets only for a member that is one, and of now (KIP-447), by either protocol of groups.
+//! Transactional offset commits require a current group member (KIP-447), with either group
+//! protocol.
 
 use protocol::kafka::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -8,7 +9,7 @@ use protocol::kafka::join_group::{JoinGroupRequest, JoinGroupRequestProtocol, Jo
 use super::*;
 use crate::consumer_groups::find;
 
-/// Its code, the member's id, and its generation or epoch.
+/// The error code, member id, and generation or epoch.
 type Joined = (ErrorCode, String, i32);
 
 fn join_classic(client: &mut Client) -> Joined {

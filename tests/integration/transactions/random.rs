@@ -1,9 +1,11 @@
-//! A coordinator, two partitions and a group beside a model, while the network holds messages back and repeats them in any order,
-//! and the broker is killed. Each transaction has one verdict everywhere, the last stable offset never falls, and nothing is
-//! appended behind its transaction's marker. `CORELOG_SEED` repeats a story.
+//! Checks a transaction coordinator, two partitions and a group against a model, while messages are
+//! delayed, duplicated and reordered and the broker is killed. Each transaction must have the same
+//! outcome everywhere, the last stable offset must never decrease, and no record may follow its
+//! transaction's marker. `CORELOG_SEED` reproduces a run.
 //!
-//! With one epoch for all transactions a late marker, offset or first delivery of a batch cannot be told from a fresh one, here
-//! as in Kafka: that is what KIP-890 is for. Stories in that dialect repeat batches and ends only.
+//! Without a new epoch per transaction, a delayed marker, offset commit or first delivery of a
+//! batch is indistinguishable from a fresh one, in Kafka too; KIP-890 fixes that. Runs with
+//! transaction version 1 therefore replay only batches and EndTxn requests.
 
 use protocol::kafka::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -14,7 +16,7 @@ use tests::wire::Wire;
 use super::*;
 
 const TRANSACTIONS: i64 = 60;
-/// A late message is one of so many newest: older ones are easy to tell.
+/// Only this many recent messages are replayed, since older ones are easy to detect.
 const RECENT: usize = 12;
 
 #[derive(Debug, Clone)]
@@ -29,9 +31,9 @@ struct Story {
     server: Server,
     seeded: Seeded,
     producer: Producer,
-    /// The same producer on a connection that it has given up.
+    /// The same producer on a connection that it has abandoned.
     ghost: Producer,
-    /// What may still arrive, with its epoch.
+    /// Messages that may still be delivered, each with its producer epoch.
     network: Vec<(i16, Message)>,
     sequences: [i32; 2],
     /// The model: committed values of each partition, and the group's offset.
@@ -91,7 +93,7 @@ impl Story {
         }
     }
 
-    /// The producer gets a message through.
+    /// Delivers a message successfully and records it for later replay.
     fn send(&mut self, message: Message) {
         let (epoch, is_classic) = (self.producer.epoch, self.producer.dialect == Dialect::Classic);
         if let (true, Message::Batch { partition, .. }) = (is_classic, &message) {
@@ -104,7 +106,7 @@ impl Story {
         }
     }
 
-    /// Some old messages arrive, and readers look.
+    /// Replays some old messages, then checks what readers see against the model.
     fn haunt(&mut self) {
         while self.seeded.chance(60) {
             let back = self.seeded.below(self.network.len().min(RECENT) as u64) as usize;
@@ -148,7 +150,7 @@ impl Story {
         self.send(Message::Offset(number));
         self.haunt();
         if raises && !committed {
-            // It aborts because this one is held up.
+            // The producer aborts because this batch is delayed.
             let (.., message) = self.batch(number);
             self.network.push((self.producer.epoch, message));
         }
@@ -170,22 +172,22 @@ impl Story {
 
     fn reconnect(&mut self) {
         self.ghost.client = self.server.connect();
-        // So the broker has met this connection first.
+        // Ensure that the broker sees the zombie's connection first.
         find_coordinator(&mut self.ghost.client, "a");
         self.producer.client = self.server.connect();
     }
 
     fn judge(mut self) {
-        // Whoever begins with the id waits until its last transaction is complete.
+        // InitProducerId waits until the id's last transaction is complete.
         assert_eq!(patiently(|| self.producer.init(60_000)), ErrorCode::None);
         patiently(|| offset_of(&mut self.producer.client, true).1);
         assert_eq!(offset_of(&mut self.producer.client, true), (self.offset, ErrorCode::None));
-        assert!(self.late_refused > 0, "nothing came too late");
+        assert!(self.late_refused > 0, "no late message was rejected");
         let mut wire = Wire::connect(self.server.plan.kafka).unwrap();
         for (partition, values) in (0..).zip(&self.values) {
             let seen = read_partition(&mut self.producer.client, partition, true);
             assert_eq!((&seen.values, seen.ends.0), (values, seen.ends.1));
-            // The transactions that were last written to, and last marked.
+            // The numbers of the last transaction with a record and the last with a marker.
             let (mut offset, mut written, mut marked) = (0, -1, -1);
             while offset < seen.ends.1 {
                 let (.., bytes) = wire.fetch("t", partition, offset).unwrap();
@@ -198,7 +200,7 @@ impl Story {
                 let value = batch.records().next().unwrap().unwrap().value.unwrap();
                 let (number, _) = str::from_utf8(value).unwrap().split_once('.').unwrap();
                 let number: i64 = number.parse().unwrap();
-                assert!(number > marked, "{number} goes on behind its marker");
+                assert!(number > marked, "{number} has a record after its marker");
                 assert!(number == written || marked == written, "{written} has no marker");
                 written = number;
             }

@@ -1,5 +1,5 @@
-//! What `kafka-transactions.sh` asks: which transactions there are, who writes to a partition, and to end one that hangs. The
-//! same by `corelog transaction`.
+//! The requests that `kafka-transactions.sh` uses to list transactions, describe producers and
+//! abort a hanging transaction, and their `corelog transaction` equivalents.
 
 use std::process::Command;
 
@@ -59,7 +59,7 @@ fn transactions_are_listed_described_and_ended_by_an_operator() {
     assert_eq!(list(&wrong).0, ErrorCode::InvalidRegularExpression);
     assert_eq!(list(&ListTransactionsRequest { duration_filter: 60_000, ..all }).1, vec![]);
 
-    let request = DescribeTransactionsRequest { transactional_ids: vec!["open", "nobody"] };
+    let request = DescribeTransactionsRequest { transactional_ids: vec!["open", "unknown"] };
     let answer = admin.ask(Api::DescribeTransactions, 0, &request);
     let body = answer.read::<DescribeTransactionsResponse<'_>>();
     let found = &body.transaction_states[0];
@@ -73,7 +73,7 @@ fn transactions_are_listed_described_and_ended_by_an_operator() {
     let writer = &body.topics[0].partitions[0].active_producers[0];
     assert_eq!((writer.producer_id, writer.current_txn_start_offset), (open.producer, 0));
 
-    // As "abort" does, with what the partition says of the producer.
+    // Abort as the tool does, using the producer state that the partition reports.
     let marker = WritableTxnMarker {
         producer_id: writer.producer_id,
         producer_epoch: i16::try_from(writer.producer_epoch).unwrap(),
@@ -113,8 +113,9 @@ fn a_transaction_is_ended_by_its_id_and_its_producer_is_fenced() {
     let described: serde_json::Value = serde_json::from_str(&described).unwrap();
     assert_eq!(described["state"], "Ongoing");
     assert_eq!(described["partitions"], serde_json::json!([{"topic": "t", "partition": 0}]));
-    // It is old enough, but its coordinator knows it.
-    assert_eq!(corelog(&server, &["hanging", "--older-than", "0"]), "no transaction hangs\n");
+    // The transaction is old enough, but not hanging, because its transaction coordinator tracks
+    // it.
+    assert_eq!(corelog(&server, &["hanging", "--older-than", "0"]), "no hanging transactions\n");
 
     corelog(&server, &["abort", "open"]);
     let seen = settled(&mut server.connect());

@@ -6,7 +6,7 @@ use protocol::kafka::produce::{
 
 use super::*;
 
-/// A disk with room for so many bytes, whose every append is a write of its own.
+/// An in-memory sink with a fixed capacity that treats every append as a separate write.
 struct Memory {
     room: usize,
     batches: Vec<Vec<u8>>,
@@ -41,7 +41,7 @@ fn batch(records: usize) -> Vec<u8> {
     bytes
 }
 
-/// A produce request without its length.
+/// Encodes a Produce request without its length prefix.
 fn request(version: i16, acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
     let body = ProduceRequest {
         acks,
@@ -59,7 +59,7 @@ fn request(version: i16, acks: i16, partition: i32, batch: &[u8]) -> Vec<u8> {
     bytes.split_off(4)
 }
 
-/// Produces and gives the error and the base offset of the answer.
+/// Handles a Produce request and returns the error code and base offset from the response.
 fn produced(
     topics: &mut Topics,
     sink: &mut Memory,

@@ -7,7 +7,7 @@ fn peer() -> Peer {
     Peer::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap())
 }
 
-/// Puts bytes where the kernel would.
+/// Simulates a completed receive.
 fn receive(peer: &mut Peer, bytes: &[u8]) {
     peer.room()[..bytes.len()].copy_from_slice(bytes);
     peer.received(bytes.len());

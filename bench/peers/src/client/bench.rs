@@ -1,5 +1,6 @@
-//! Records by `corelog bench produce`. One thread carries them and does little, so that on a small machine the tail is the broker's
-//! and the disk's, not that of a client's threads which wait for each other.
+//! Produces records with `corelog bench produce`. That client uses one lightly loaded thread, so on
+//! a small machine tail latency reflects the broker and the disk rather than contention among
+//! client threads.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -10,11 +11,11 @@ use serde_json::Value;
 use super::{Outcome, Target};
 use crate::PeersError;
 
-/// Records of 1 KiB at a steady rate, with acks=all.
+/// Produces 1 KiB records at a fixed rate with acks=all.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct BenchJob {
     pub(crate) target: Target,
-    /// Records a second.
+    /// Records per second.
     pub(crate) rate: u64,
     pub(crate) linger_ms: u32,
     pub(crate) duration: Duration,
@@ -34,7 +35,8 @@ pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
     }
     let row: Value = serde_json::from_slice(&output.stdout)?;
     let mut outcome = Outcome::default();
-    // No counts: the harness would divide by them what the broker used in the warm-up, too.
+    // Omit record counts: the harness would divide the broker's usage, which includes the warm-up,
+    // by them.
     for (ours, its) in [
         ("seconds", "seconds"),
         ("ack_p50_us", "p50_us"),
@@ -42,7 +44,7 @@ pub(crate) fn run(job: &BenchJob) -> Result<Outcome, PeersError> {
         ("ack_p999_us", "p999_us"),
         ("gap_p99_us", "client_gap_p99_us"),
     ] {
-        let missing = || PeersError::Client(format!("corelog bench tells no {its}"));
+        let missing = || PeersError::Client(format!("corelog bench did not report {its}"));
         outcome.set(ours, row[its].as_f64().ok_or_else(missing)?);
     }
     Ok(outcome)

@@ -1,4 +1,5 @@
-//! Consuming by assignment, from the beginning to where the topic ended at the start.
+//! Consumes with manual assignment, from the beginning of the topic to its end offsets at job
+//! start.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -11,7 +12,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::{ConsumeJob, LIMIT, Outcome, Settings, Target};
 use crate::PeersError;
 
-/// A consumer that belongs to no group and never commits.
+/// Creates a consumer that never joins a group or commits offsets.
 pub(crate) fn consumer(target: &Target, settings: &Settings) -> Result<BaseConsumer, PeersError> {
     let mut config = super::config(target, settings);
     config.set("group.id", "side-by-side").set("enable.auto.commit", "false");
@@ -19,7 +20,7 @@ pub(crate) fn consumer(target: &Target, settings: &Settings) -> Result<BaseConsu
     Ok(config.create()?)
 }
 
-/// Gives it these partitions, from `offset` on.
+/// Assigns `partitions` to the consumer, starting at `offset`.
 pub(crate) fn assign(
     consumer: &BaseConsumer,
     topic: &str,
@@ -52,7 +53,7 @@ pub(crate) fn run(job: &ConsumeJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// Reads one consumer's share; gives records and bytes.
+/// Consumes one consumer's partitions. Returns the record and byte counts.
 fn read(job: &ConsumeJob, number: i32) -> Result<(u64, u64), PeersError> {
     let consumer = consumer(&job.target, &job.settings)?;
     let mine = || (0..job.target.partitions).filter(|index| index % job.consumers == number);
@@ -68,7 +69,7 @@ fn read(job: &ConsumeJob, number: i32) -> Result<(u64, u64), PeersError> {
     Ok((records, bytes))
 }
 
-/// Where each partition that holds anything ends.
+/// Returns the end offset of each non-empty partition.
 pub(crate) fn ends(
     consumer: &BaseConsumer,
     topic: &str,
@@ -84,7 +85,7 @@ pub(crate) fn ends(
     Ok(ends)
 }
 
-/// Reads until every partition has reached its end; gives records and bytes.
+/// Consumes until every partition has reached its end offset. Returns the record and byte counts.
 pub(crate) fn drain(
     consumer: &BaseConsumer,
     left: &mut BTreeMap<i32, i64>,
@@ -94,7 +95,7 @@ pub(crate) fn drain(
     while !left.is_empty() {
         let Some(message) = consumer.poll(Duration::from_secs(1)) else {
             if Instant::now() > deadline {
-                return Err(PeersError::Client("the topic could not be read to its end".into()));
+                return Err(PeersError::Client("timed out before reaching the end of the topic".into()));
             }
             continue;
         };

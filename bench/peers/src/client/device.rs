@@ -1,4 +1,4 @@
-//! The disk without a broker: one thread that writes a block, and waits until it is durable.
+//! Measures the disk without a broker: one thread writes a block and waits until it is durable.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
@@ -11,12 +11,12 @@ use super::{DeviceJob, Outcome};
 use crate::PeersError;
 
 const BLOCK_BYTES: usize = 4096;
-/// Written round and round.
+/// Size of the file, which is written circularly.
 const FILE_BYTES: u64 = 64 << 20;
-/// A second; a broker's journal makes about as many when it serves a few thousand records.
+/// Writes per second; about the rate of a broker's journal at a few thousand records per second.
 const RATE: u32 = 300;
 
-/// Memory that direct I/O takes.
+/// A block aligned for direct I/O.
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 
@@ -41,7 +41,7 @@ pub(crate) fn run(job: &DeviceJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// A file whose blocks were all written before, so that no write changes its extents.
+/// Creates the file and pre-writes all its blocks, so that later writes do not change its extents.
 fn open(path: &Path) -> Result<File, PeersError> {
     let mut plain = File::create(path)?;
     for _ in 0..FILE_BYTES >> 20 {

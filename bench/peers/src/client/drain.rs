@@ -1,4 +1,5 @@
-//! Draining a backlog while records go on arriving: what the one costs, and what it does to the other.
+//! Consumes a backlog while a producer keeps writing, and measures the cost of the reads and their
+//! effect on produce latency.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -51,7 +52,7 @@ pub(crate) fn run(job: &DrainJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// What the latencies of `during` are to those of `before`.
+/// Stores the ratio of p99 latency during the drain to p99 latency before it.
 pub(super) fn set_ratio(outcome: &mut Outcome) {
     let ratio =
         |of: &Outcome| Some(of.figures.get("during_p99_us")? / of.figures.get("before_p99_us")?);
@@ -60,7 +61,7 @@ pub(super) fn set_ratio(outcome: &mut Outcome) {
     }
 }
 
-/// Moves the latencies so far into the outcome.
+/// Stores the latencies recorded so far in `outcome` and resets the histogram.
 pub(super) fn take_latency(producer: &BaseProducer<Notes>, outcome: &mut Outcome, name: &str) {
     if let Some(latency) = &producer.context().latency
         && let Ok(mut latency) = latency.lock()
@@ -70,14 +71,14 @@ pub(super) fn take_latency(producer: &BaseProducer<Notes>, outcome: &mut Outcome
     }
 }
 
-/// Sends records of so many bytes, so many a second, until it is told to stop.
+/// Sends records of `record_bytes` bytes at `rate` per second until `stop` is set.
 pub(super) fn write(
     (target, record_bytes, rate): (&Target, usize, u64),
     producer: &BaseProducer<Notes>,
     stop: &AtomicBool,
 ) -> Result<(), PeersError> {
     let began = Instant::now();
-    // Records carry when they were due on the clock of the notes, which began before.
+    // Scheduled send times are relative to the producer context's clock, which started earlier.
     let offset = producer.context().age();
     let mut payloads = Payloads::new(record_bytes, false);
     let interval = Duration::from_nanos(1_000_000_000 / rate.max(1));

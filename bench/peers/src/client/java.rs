@@ -1,5 +1,5 @@
-//! A second opinion: Kafka's own `kafka-producer-perf-test`, fed from a file, since without one it draws
-//! every byte of every record from a random generator and measures that.
+//! A cross-check with Kafka's `kafka-producer-perf-test`. Payloads come from a file, because
+//! otherwise the tool spends its time generating random bytes for every record.
 
 use std::fs;
 use std::io::Write as _;
@@ -9,19 +9,19 @@ use super::payload::Random;
 use super::{JavaJob, Outcome};
 use crate::PeersError;
 
-/// Different records in the file; the tool chooses among them.
+/// Number of distinct payloads in the file, from which the tool picks.
 const LINES: usize = 2_000;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(crate) fn run(job: &JavaJob) -> Result<Outcome, PeersError> {
     write_lines(job)?;
     let mut command = Command::new("java");
-    // As Kafka's script starts it.
+    // The same JVM options as Kafka's launch script.
     command.args(["-Xmx512m", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-cp", &job.class_path]);
     command.arg("org.apache.kafka.tools.ProducerPerformance");
     command.args(["--topic", &job.target.topic, "--throughput", "-1", "--payload-file"]);
     command.arg(&job.lines).args(["--num-records", &job.records.to_string()]);
-    // In a file, since a password may be among them.
+    // Pass the settings in a file because they may include a password.
     let file = job.lines.with_extension("properties");
     let settings: Vec<_> =
         job.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -42,7 +42,7 @@ pub(crate) fn run(job: &JavaJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// Lines of noise that holds no line end.
+/// Writes the payload file: one line of random printable characters per payload.
 fn write_lines(job: &JavaJob) -> Result<(), PeersError> {
     let mut random = Random(0x2545_f491_4f6c_dd1d);
     let mut text = Vec::with_capacity(LINES * (job.record_bytes + 1));
@@ -54,15 +54,15 @@ fn write_lines(job: &JavaJob) -> Result<(), PeersError> {
     Ok(())
 }
 
-/// `5000000 records sent, 123456.7 records/sec (120.56 MB/sec), ..`; the last such line is of the whole
-/// run.
+/// Parses the rate from the final summary line: `5000000 records sent, 123456.7 records/sec (120.56
+/// MB/sec), ..`.
 fn rate(text: &str) -> Option<f64> {
     let line = text.lines().rfind(|line| line.contains("99.9th"))?;
     let (before, _) = line.split_once(" records/sec")?;
     before.rsplit(' ').next()?.replace(',', "").parse().ok()
 }
 
-/// CPU of children that have ended: fields 16 and 17 of `/proc/self/stat`.
+/// CPU seconds of terminated child processes: fields 16 and 17 of `/proc/self/stat`.
 fn children_seconds(stat: &str) -> f64 {
     let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let fields = rest.split_ascii_whitespace().skip(13).take(2);

@@ -1,5 +1,5 @@
-//! Latency at a steady rate: from the moment a record was *due*, so that a stall is not hidden by the
-//! records that could not be sent during it (coordinated omission).
+//! Measures latency at a fixed rate. Latency starts at a record's *scheduled* send time, which
+//! avoids coordinated omission during stalls.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +16,13 @@ use super::produce::{self, Notes};
 use super::{LatencyJob, Outcome, consume};
 use crate::PeersError;
 
-/// The last records may take this long to be consumed.
+/// Time allowed for consuming the last records.
 const TAIL: Duration = Duration::from_secs(30);
-/// Offsets may take this long to be known.
+/// Timeout for fetching watermarks.
 const SOON: Duration = Duration::from_secs(20);
 
 pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, PeersError> {
-    // A sleep shall end when it is due, not up to 50 us later; where this is not allowed, so be it.
+    // Disable the default 50 us timer slack so that sleeps end on time. Failure is harmless.
     let _slack = fs::write("/proc/self/timerslack_ns", "1");
 
     let reader = job.consume.then(|| reader(job)).transpose()?;
@@ -64,7 +64,7 @@ pub(crate) fn run(job: &LatencyJob) -> Result<Outcome, PeersError> {
     if let Some(read) = read {
         outcome.set_latency("e2e", &read?);
     }
-    // How late this client itself was: nothing below that can be said of the broker.
+    // The client's own scheduling delay. Smaller latencies cannot be attributed to the broker.
     outcome.set_latency("gap", &lateness);
     Ok(outcome)
 }
@@ -73,17 +73,17 @@ fn total(job: &LatencyJob) -> u64 {
     (job.rate as f64 * (job.warm_up + job.duration).as_secs_f64()) as u64
 }
 
-/// A consumer that already waits at the end of every partition.
+/// Creates a consumer that is already positioned at the end of every partition.
 fn reader(job: &LatencyJob) -> Result<BaseConsumer, PeersError> {
     let consumer = consume::consumer(&job.target, &job.consumer)?;
-    // The topic is fresh: from its beginning is from now on.
+    // The topic is empty, so its beginning is also its end.
     let partitions = 0..job.target.partitions;
     consume::assign(&consumer, &job.target.topic, partitions, rdkafka::Offset::Beginning)?;
     consumer.fetch_watermarks(&job.target.topic, 0, SOON)?;
     Ok(consumer)
 }
 
-/// Sends each record when it is due; gives how late it was.
+/// Sends each record at its scheduled time. Returns a histogram of scheduling delays.
 fn pace(
     job: &LatencyJob,
     producer: &BaseProducer<Notes>,
@@ -100,7 +100,7 @@ fn pace(
         produce::sleep_until(due);
         payload.copy_from_slice(payloads.next());
         let measured = due_ns >= warm_up_ns;
-        // The first eight bytes say when the record was due; 0 that it does not count.
+        // The first eight bytes hold the scheduled send time, or 0 for a warm-up record.
         let mark = if measured { due_ns } else { 0 };
         if let Some(front) = payload.first_chunk_mut::<8>() {
             *front = mark.to_le_bytes();
@@ -116,7 +116,7 @@ fn pace(
     Ok(lateness)
 }
 
-/// Reads every record; gives their latencies.
+/// Consumes all records and returns their end-to-end latencies.
 fn read_all(
     job: &LatencyJob,
     consumer: &BaseConsumer,

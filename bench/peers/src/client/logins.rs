@@ -1,6 +1,7 @@
-//! New connections, one after the other: each with a whole TLS handshake and a login of its own.
+//! Opens connections in a loop, each with a full TLS handshake and SCRAM authentication.
 //!
-//! No stock client does that fast enough to keep a broker busy: each hashes its password 4,096 times for each login.
+//! Standard clients cannot saturate a broker this way, because they hash the password 4,096 times
+//! for every connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -29,11 +30,11 @@ use crate::PeersError;
 
 const SASL_HANDSHAKE: i16 = 17;
 const SASL_AUTHENTICATE: i16 = 36;
-/// No answer here is longer.
+/// Maximum expected response size.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
-/// Whom to log in as, and how many at a time.
+/// The credentials and concurrency for the authentication benchmark.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct LoginsJob {
     pub(crate) address: String,
@@ -44,7 +45,7 @@ pub(crate) struct LoginsJob {
     pub(crate) duration: Duration,
 }
 
-/// What the password comes to with the user's salt; it takes milliseconds to find out.
+/// SCRAM keys derived from the password and salt. Cached because derivation takes milliseconds.
 struct Keys {
     client: hmac::Tag,
     stored: digest::Digest,
@@ -69,7 +70,7 @@ pub(crate) fn run(job: &LoginsJob) -> Result<Outcome, PeersError> {
         let clients: Vec<_> = (0..job.clients).map(|_| scope.spawn(work)).collect();
         for client in clients {
             let times = client.join().map_err(|_panic| io::Error::other("a thread died"))??;
-            // The bounds are the same.
+            // Cannot fail: both histograms have the same bounds.
             let _added = all.add(&times);
         }
         Ok::<(), PeersError>(())
@@ -81,7 +82,8 @@ pub(crate) fn run(job: &LoginsJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// Full handshakes only, with the one cipher that both sides are measured with.
+/// A TLS configuration without session resumption, limited to the cipher suite used for both
+/// brokers.
 pub(super) fn tls(ca: &Path) -> Result<Arc<ClientConfig>, PeersError> {
     let mut provider = provider();
     provider.cipher_suites = vec![TLS13_AES_256_GCM_SHA384];
@@ -99,7 +101,7 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// The client's side of a handshake that has not begun.
+/// Creates a TLS client connection that has not started its handshake.
 pub(super) fn connection(config: &Arc<ClientConfig>) -> io::Result<ClientConnection> {
     let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
     ClientConnection::new(Arc::clone(config), name).map_err(refused)
@@ -109,7 +111,7 @@ fn refused(error: rustls::Error) -> io::Error {
     io::Error::other(error)
 }
 
-/// Connects, proves who it is, is served one request, and goes.
+/// Connects, authenticates, sends one request and disconnects.
 fn log_in(job: &LoginsJob, config: &Arc<ClientConfig>, keys: &OnceLock<Keys>) -> io::Result<()> {
     let stream = TcpStream::connect(&job.address)?;
     stream.set_nodelay(true)?;
@@ -158,23 +160,23 @@ fn mac(key: &[u8], message: &[u8]) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(HMAC_SHA512, key), message)
 }
 
-/// One step of the login; what the broker says to it.
+/// Sends one SaslAuthenticate request and returns the broker's SASL message.
 fn authenticate(stream: &mut (impl Read + Write), message: &str) -> io::Result<String> {
     let body = Bytes::default().block(message.as_bytes());
     let answer = ask(stream, SASL_AUTHENTICATE, 0, &body)?;
     succeeded(&answer)?;
-    // The code, no message, the length, and what it says.
+    // Skip the error code, the null error message and the length prefix.
     Ok(String::from_utf8_lossy(answer.get(8..).unwrap_or_default()).into_owned())
 }
 
 fn succeeded(answer: &[u8]) -> io::Result<()> {
     match answer.first_chunk() {
         Some([0, 0]) => Ok(()),
-        _ => Err(io::Error::other(format!("refused: {}", String::from_utf8_lossy(answer)))),
+        _ => Err(io::Error::other(format!("request rejected: {}", String::from_utf8_lossy(answer)))),
     }
 }
 
-/// The body of the answer to a request.
+/// Sends a request and returns the response body.
 fn ask(
     stream: &mut (impl Read + Write),
     api: i16,
@@ -186,10 +188,10 @@ fn ask(
     stream.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if !(4..=ANSWER_BYTES_MAX).contains(&length) {
-        return Err(io::Error::other(format!("an answer of {length} bytes")));
+        return Err(io::Error::other(format!("invalid response length: {length} bytes")));
     }
     let mut answer = vec![0; length];
     stream.read_exact(&mut answer)?;
-    // Behind the correlation id.
+    // Skip the correlation ID.
     Ok(answer.split_off(4))
 }

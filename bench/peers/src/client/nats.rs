@@ -1,7 +1,7 @@
-//! The same jobs for NATS JetStream, which has a protocol and a client of its own.
+//! The same jobs for NATS JetStream, which has its own protocol and client.
 //!
-//! A topic is a stream and each of its partitions a subject. There are no batches: every record is acknowledged by
-//! itself, and a request is a record.
+//! A topic maps to a stream and each partition to a subject. There are no batches: each record is a
+//! separate request with its own acknowledgement.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,20 +19,20 @@ use super::payload::Payloads;
 use super::{Job, LIMIT, LatencyJob, Outcome, ProduceJob, Target, produce};
 use crate::PeersError;
 
-/// Records that are under way at most.
+/// Maximum number of unacknowledged records.
 const UNDER_WAY_MAX: usize = 4_096;
-/// The last records may take this long to be consumed.
+/// Time allowed for consuming the last records.
 const TAIL: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(job: &Job) -> Result<Outcome, PeersError> {
     match job {
         Job::Produce(job) => produce_all(job),
         Job::Latency(job) => latency(job),
-        _ => Err(PeersError::Plan("NATS has no part in this workload".into())),
+        _ => Err(PeersError::Plan("this workload does not support NATS".into())),
     }
 }
 
-/// Makes a stream.
+/// Creates a stream.
 pub(crate) fn create(target: &Target) -> Result<(), PeersError> {
     let runtime = runtime()?;
     let context = runtime.block_on(connect(target))?;
@@ -66,10 +66,11 @@ fn failure(error: impl std::fmt::Display) -> PeersError {
     PeersError::Client(format!("NATS: {error}"))
 }
 
-/// A record that was sent, and when it was due in nanoseconds after the start; 0 for never mind.
+/// A pending acknowledgement and the record's scheduled send time in nanoseconds since the start (0
+/// if not measured).
 type Sent = (PublishAckFuture, u64);
 
-/// Awaits acknowledgements in the order in which records were sent; gives how long they took.
+/// Awaits acknowledgements in send order and returns their latencies.
 async fn settle(
     mut sent: UnboundedReceiver<Sent>,
     started: Instant,
@@ -84,7 +85,7 @@ async fn settle(
     Ok(latency)
 }
 
-/// Sends records and has somebody else await what becomes of them.
+/// Sends records while a background task awaits their acknowledgements.
 struct Sender {
     runtime: Arc<Runtime>,
     context: Context,
@@ -112,7 +113,7 @@ impl Sender {
         self.sent.send((acknowledged, due)).map_err(failure)
     }
 
-    /// Waits until everything is acknowledged.
+    /// Waits for all acknowledgements and returns their latencies.
     fn finish(self) -> Result<Histogram<u64>, PeersError> {
         drop(self.sent);
         self.runtime.block_on(self.settled).map_err(failure)?
@@ -151,7 +152,7 @@ fn latency(job: &LatencyJob) -> Result<Outcome, PeersError> {
     let mut payload = vec![0; job.record_bytes];
     let interval = 1_000_000_000 / job.rate.max(1);
     let warm_up_ns = job.warm_up.as_nanos() as u64;
-    // The clock by which records are due began before the connections were made.
+    // The schedule's clock started before the connections were opened, so offset it.
     let head_start = started.elapsed().as_nanos() as u64;
     for count in 0..total {
         let since = (count + 1) * interval;
@@ -181,7 +182,7 @@ fn latency(job: &LatencyJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// Begins to read every record of a stream; what comes of it are their latencies.
+/// Spawns a task that consumes `total` records from the stream and returns their latencies.
 async fn read(
     target: &Target,
     total: u64,

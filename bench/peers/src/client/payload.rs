@@ -1,12 +1,13 @@
-//! Bytes to send, and histograms as text.
+//! Payload generation and histogram encoding.
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Serializer, V2Serializer};
 
-/// Payloads are slices of this many bytes: more than any compressor's window of a batch.
+/// Size of the pool that payloads are sliced from; larger than any compressor's window over a
+/// batch.
 const POOL_BYTES: usize = 4 << 20;
 
-/// A supply of payloads; neighbours differ.
+/// A source of payloads in which consecutive payloads differ.
 pub(crate) struct Payloads {
     pool: Vec<u8>,
     at: usize,
@@ -14,7 +15,7 @@ pub(crate) struct Payloads {
 }
 
 impl Payloads {
-    /// Noise, or text that compresses as text does.
+    /// Creates payloads of `bytes` bytes: random data, or compressible text if `text` is set.
     pub(crate) fn new(bytes: usize, text: bool) -> Self {
         let mut random = Random(0x9e37_79b9_7f4a_7c15);
         let mut pool = Vec::with_capacity(POOL_BYTES + 16);
@@ -32,7 +33,7 @@ impl Payloads {
 
     pub(crate) fn next(&mut self) -> &[u8] {
         if self.at + self.bytes > self.pool.len() {
-            // Another start, so that rounds differ from each other.
+            // Shift the start so that each pass over the pool yields different payloads.
             self.at = (self.at + 13) % self.bytes.max(1);
         }
         let payload = &self.pool[self.at..self.at + self.bytes];
@@ -56,7 +57,7 @@ const WORDS: [&str; 12] = [
     "humidity",
 ];
 
-/// xorshift64: fast, and the same in every run.
+/// A fast, deterministic xorshift64 generator.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
@@ -72,7 +73,7 @@ impl Random {
     }
 }
 
-/// A histogram as `HdrHistogram` V2 in base64.
+/// Encodes a histogram as `HdrHistogram` V2 in base64.
 pub(crate) fn encoded(histogram: &Histogram<u64>) -> String {
     let mut bytes = Vec::new();
     // Writing to memory cannot fail, and the value range was chosen to fit.
@@ -92,7 +93,7 @@ mod tests {
             let mut payloads = Payloads::new(1_024, text);
             let first = payloads.next().to_vec();
             assert_eq!(first.len(), 1_024);
-            // More than the pool holds.
+            // Enough payloads to wrap around the pool.
             for _ in 0..5_000 {
                 let next = payloads.next();
                 assert_eq!(next.len(), 1_024);

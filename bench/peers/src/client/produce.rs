@@ -1,4 +1,4 @@
-//! Producing: as fast as records are taken, or at a rate.
+//! The producer job, at maximum speed or at a fixed rate.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,15 +17,15 @@ use super::payload::{Payloads, Random};
 use super::{LIMIT, Outcome, ProduceJob, Settings, Target};
 use crate::PeersError;
 
-/// librdkafka counts requests in its statistics, and tells them this often.
+/// Interval of librdkafka's statistics reports, which supply the request counts.
 const STATISTICS: Duration = Duration::from_millis(500);
-/// With very many partitions each report is megabytes.
+/// A longer interval for topics with many partitions, where each report is several megabytes.
 const STATISTICS_RARELY: Duration = Duration::from_secs(3);
 
-/// What callbacks note.
+/// Statistics collected by the producer's callbacks.
 pub(crate) struct Notes {
     started: Instant,
-    /// From due to acknowledged, if the records carry when they were due.
+    /// Latency from scheduled send time to acknowledgement, if records are timed.
     pub(crate) latency: Option<Mutex<Histogram<u64>>>,
     failed: AtomicU64,
     first_failure: Mutex<String>,
@@ -47,7 +47,7 @@ impl Notes {
         }
     }
 
-    /// How long ago the clock began by which records are due.
+    /// Time elapsed on the clock that scheduled send times refer to.
     pub(crate) fn age(&self) -> Duration {
         self.started.elapsed()
     }
@@ -67,7 +67,7 @@ impl ClientContext for Notes {
 }
 
 impl ProducerContext for Notes {
-    /// When the record was due, in nanoseconds after the start; 0 for never mind.
+    /// The record's scheduled send time in nanoseconds since the start, or 0 if it is not measured.
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, due: usize) {
@@ -87,7 +87,7 @@ impl ProducerContext for Notes {
     }
 }
 
-/// A producer over these settings.
+/// Creates a producer with the given settings.
 pub(crate) fn producer(
     target: &Target,
     settings: &Settings,
@@ -97,13 +97,13 @@ pub(crate) fn producer(
     let interval = if target.partitions > 500 { STATISTICS_RARELY } else { STATISTICS };
     config.set("statistics.interval.ms", interval.as_millis().to_string());
     if notes.latency.is_none() {
-        // Nobody asks for each record, so librdkafka need not tell.
+        // Latency is not measured, so skip delivery reports for successful records.
         config.set("delivery.report.only.error", "true");
     }
     Ok(BaseProducer::from_config_and_context(&config, notes)?)
 }
 
-/// Hands one record over, and waits for room if there is none.
+/// Enqueues a record, waiting while librdkafka's queue is full.
 pub(crate) fn send(
     producer: &BaseProducer<Notes>,
     record: BaseRecord<'_, [u8], [u8], usize>,
@@ -121,32 +121,32 @@ pub(crate) fn send(
     }
 }
 
-/// Waits for half a millisecond, and serves a callback. `poll` with a time of its own would spin: what is left
-/// of it is rounded down to whole milliseconds, so the last one is not slept through.
+/// Sleeps for 0.5 ms and then serves pending callbacks. `poll` with a timeout would spin instead:
+/// it rounds the remaining time down to whole milliseconds and busy-waits through the last one.
 pub(crate) fn pause(producer: &BaseProducer<impl ProducerContext>) {
     thread::sleep(Duration::from_micros(500));
     producer.poll(Duration::ZERO);
 }
 
-/// Waits until everything is acknowledged.
+/// Waits until all records are acknowledged.
 pub(crate) fn finish(producer: &BaseProducer<Notes>) -> Result<(), PeersError> {
     let deadline = Instant::now() + LIMIT;
     while producer.in_flight_count() > 0 {
         pause(producer);
         if Instant::now() > deadline {
-            return Err(PeersError::Client("records are not acknowledged".into()));
+            return Err(PeersError::Client("timed out waiting for acknowledgements".into()));
         }
     }
     let failed = producer.context().failed.load(Ordering::Relaxed);
     if failed > 0 {
         let first = producer.context().first_failure.lock();
         let first = first.map(|first| first.clone()).unwrap_or_default();
-        return Err(PeersError::Client(format!("{failed} records were refused: {first}")));
+        return Err(PeersError::Client(format!("{failed} records were rejected: {first}")));
     }
     Ok(())
 }
 
-/// How many produce requests and bytes were sent, by the first report that is made after now.
+/// Waits for the next statistics report and returns the number of Produce requests and bytes sent.
 pub(crate) fn sent(producer: &BaseProducer<Notes>) -> (u64, u64) {
     let notes = producer.context();
     let seen = notes.reports.load(Ordering::Relaxed);
@@ -199,7 +199,7 @@ pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, PeersError> {
             if let Some(latency) = &producer.context().latency
                 && let Ok(latency) = latency.lock()
             {
-                // The bounds are the same.
+                // Cannot fail: both histograms have the same bounds.
                 let _added = all.add(&*latency);
             }
         }
@@ -208,8 +208,9 @@ pub(crate) fn run(job: &ProduceJob) -> Result<Outcome, PeersError> {
     Ok(outcome)
 }
 
-/// Serves callbacks at once, so that what they note is when it happened. Ends up to a second after `stop`, for
-/// each `poll` spins through its last millisecond (see [`pause`]), and there may be many of these threads.
+/// Serves callbacks promptly so that their timestamps are accurate. Returns up to a second after
+/// `stop` is set: the poll timeout is long because each `poll` spins through its last millisecond
+/// (see [`pause`]) and many threads may be polling.
 pub(crate) fn poll_until(producer: &BaseProducer<Notes>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         producer.poll(Duration::from_secs(1));
@@ -249,7 +250,7 @@ fn write(
     finish(producer)
 }
 
-/// Returns at `due`, or at once when that has passed.
+/// Sleeps until `due`; returns immediately if it has passed.
 pub(crate) fn sleep_until(due: Instant) {
     let left = due.saturating_duration_since(Instant::now());
     if !left.is_zero() {

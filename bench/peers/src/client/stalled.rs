@@ -1,4 +1,4 @@
-//! Others connect and begin a handshake that they never finish: what that does to those who are logged in.
+//! Measures how connections that stall in the TLS handshake affect an authenticated producer.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
@@ -13,25 +13,25 @@ use super::produce::{self, Notes};
 use super::{Outcome, Settings, Target, drain, logins};
 use crate::PeersError;
 
-/// They arrive at a steady rate, for this long.
+/// The period over which the stalled connections are opened, at a steady rate.
 const ARRIVAL: Duration = Duration::from_secs(2);
-/// They are timed for so long at most: Corelog closes them after 10 s.
+/// Maximum measurement time with stalled connections. Corelog closes them after 10 s.
 const HELD_MAX: Duration = Duration::from_secs(6);
-/// Records flow for so long before anything is timed.
+/// How long the producer runs before measurement starts.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Records at a steady rate, and others who stall.
+/// Produces at a fixed rate while other connections stall in the TLS handshake.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StalledJob {
     pub(crate) target: Target,
     pub(crate) record_bytes: usize,
-    /// Records a second.
+    /// Records per second.
     pub(crate) rate: u64,
-    /// Where the others connect.
+    /// The address that the stalled connections connect to.
     pub(crate) address: String,
     pub(crate) ca: PathBuf,
     pub(crate) others: usize,
-    /// How long is timed before they come, and again when all are there.
+    /// Measurement time before the stalled connections are opened, and again after all are open.
     pub(crate) duration: Duration,
     pub(crate) settings: Settings,
 }
@@ -70,12 +70,12 @@ pub(crate) fn run(job: &StalledJob) -> Result<Outcome, PeersError> {
     outcome.set("records", seconds * job.rate as f64);
     let held = outcome.figures.get("others_held").copied().unwrap_or(0.0);
     if held < 0.9 * job.others as f64 {
-        return Err(PeersError::Client(format!("only {held} of {} others stayed", job.others)));
+        return Err(PeersError::Client(format!("only {held} of {} stalled connections stayed open", job.others)));
     }
     Ok(outcome)
 }
 
-/// Each says the first half of its hello.
+/// Opens the stalled connections. Each sends only the first half of its ClientHello.
 fn connect(job: &StalledJob) -> Result<Vec<TcpStream>, PeersError> {
     let mut hello = Vec::new();
     logins::connection(&logins::tls(&job.ca)?)?.write_tls(&mut hello)?;
@@ -91,7 +91,7 @@ fn connect(job: &StalledJob) -> Result<Vec<TcpStream>, PeersError> {
     (0..job.others).map(connect).collect::<io::Result<_>>().map_err(PeersError::from)
 }
 
-/// Whether the broker still waits for the rest.
+/// Whether the broker has kept the connection open, waiting for the rest of the handshake.
 fn is_open(other: &TcpStream) -> bool {
     let seen = other.peek(&mut [0]);
     seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)

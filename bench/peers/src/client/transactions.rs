@@ -1,4 +1,4 @@
-//! Transactions of one record, one after the other.
+//! Runs single-record transactions sequentially.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{LIMIT, Outcome, Settings, Target};
 use crate::PeersError;
 
-/// One producer; each record is a transaction.
+/// One producer that commits each record in its own transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TransactionsJob {
     pub(crate) target: Target,
@@ -23,7 +23,7 @@ pub(crate) struct TransactionsJob {
     pub(crate) duration: Duration,
 }
 
-/// Tells whoever waits for a record what became of it.
+/// A producer context that forwards delivery results to the waiting thread.
 struct Told(Sender<Option<KafkaError>>);
 
 impl ClientContext for Told {}
@@ -32,7 +32,7 @@ impl ProducerContext for Told {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
-        // Nobody waits any more once the time is up.
+        // The receiver is gone if it has timed out.
         let _heard = self.0.send(result.as_ref().err().map(|(error, _)| error.clone()));
     }
 }
@@ -60,11 +60,12 @@ pub(crate) fn run(job: &TransactionsJob) -> Result<Outcome, PeersError> {
                 let record: BaseRecord<'_, [u8], [u8]> = BaseRecord::to(&job.target.topic);
                 let sent = producer.send(record.partition(0).payload(&value[..]));
                 sent.map_err(|(error, _)| error)?;
-                let lost = |_| PeersError::Client("a record is not acknowledged".into());
+                let lost = |_| PeersError::Client("timed out waiting for an acknowledgement".into());
                 if let Some(error) = delivered.recv_timeout(LIMIT).map_err(lost)? {
                     return Err(error.into());
                 }
-                // Until the report is gone, a commit would poll for another one, and for as long as that may take.
+                // Wait until the delivery report is released. Otherwise the commit would poll for
+                // another report until its timeout.
                 while producer.in_flight_count() > 0 {
                     thread::yield_now();
                 }

@@ -1,5 +1,5 @@
-//! What stands in for the client of NATS where it was not built: the feature `nats` is missing. Nobody is led here, because
-//! NATS is then left out of every workload.
+//! A stub for the NATS client when the `nats` feature is disabled. It is never called, because NATS
+//! is then excluded from every workload.
 
 use super::{Job, Outcome, Target};
 use crate::PeersError;

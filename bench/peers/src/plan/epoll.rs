@@ -1,4 +1,5 @@
-//! What it costs to go by epoll and Linux AIO, where `io_uring` is forbidden.
+//! Workloads that measure the cost of the epoll and Linux AIO fallback, used where `io_uring` is
+//! not allowed.
 
 use super::{
     Against, BULK, CPU_PER_GB, CPU_PER_REQUEST, DEFAULT, Figure, GB, Load, Steady, Workload, kafka,

@@ -1,28 +1,28 @@
-//! What is measured of a workload, beside whom, and what it must reach.
+//! The metrics of a workload, with their baselines and targets.
 
 use serde::{Deserialize, Serialize};
 
 use crate::system::System;
 
-/// Whom a figure is divided by.
+/// The baseline that a metric is divided by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Against {
     Kafka,
     Floor,
     Nats,
-    /// Corelog as it comes, where the figure is of Corelog set up otherwise.
+    /// Corelog with default settings, for metrics of a differently configured Corelog.
     Itself,
-    /// An older Corelog.
+    /// An older Corelog release.
     Before,
     /// The disk without any broker.
     Device,
-    /// Nobody: the figure itself is judged.
+    /// No baseline: the absolute value is compared with the target.
     Nothing,
 }
 
 impl Against {
-    /// Who that is.
+    /// The system that serves as the baseline, if any.
     pub(crate) const fn system(self) -> Option<System> {
         match self {
             Self::Kafka => Some(System::Kafka),
@@ -36,13 +36,13 @@ impl Against {
     }
 }
 
-/// One figure of a workload.
+/// One metric of a workload.
 #[derive(Debug, Clone)]
 pub(crate) struct Figure {
-    /// Its name among the figures of a run.
+    /// The key of the metric in a run's measurements.
     pub(crate) key: &'static str,
     pub(crate) text: &'static str,
-    /// Whose it is.
+    /// The system being evaluated.
     pub(crate) ours: System,
     pub(crate) against: Against,
     pub(crate) limit: Option<f64>,
@@ -57,7 +57,7 @@ pub(super) const RECORDS: (&str, &str) = ("records_per_s", "records/s");
 pub(super) const BYTES: (&str, &str) = ("mb_per_s", "MB/s");
 pub(super) const WRITTEN: (&str, &str) = ("written_per_byte", "bytes written per byte");
 
-/// At most `limit` times Kafka's.
+/// A metric that must be at most `limit` times Kafka's.
 pub(super) fn kafka((key, text): (&'static str, &'static str), limit: f64) -> Figure {
     Figure {
         key,
@@ -70,27 +70,27 @@ pub(super) fn kafka((key, text): (&'static str, &'static str), limit: f64) -> Fi
     }
 }
 
-/// At least `limit` times Kafka's.
+/// A metric that must be at least `limit` times Kafka's.
 pub(super) fn faster(name: (&'static str, &'static str), limit: f64) -> Figure {
     Figure { more_is_better: true, ..kafka(name, limit) }
 }
 
-/// Against the floor program.
+/// A metric compared with the `floor` baseline server.
 pub(super) fn floor(name: (&'static str, &'static str), limit: Option<f64>) -> Figure {
     Figure { against: Against::Floor, limit, ..kafka(name, 0.0) }
 }
 
-/// Beside NATS JetStream, for information.
+/// A metric compared with NATS JetStream, without a target.
 pub(super) fn nats(name: (&'static str, &'static str)) -> Figure {
     Figure { against: Against::Nats, limit: None, ..kafka(name, 0.0) }
 }
 
-/// Beside Kafka, for information.
+/// A metric compared with Kafka, without a target.
 pub(super) fn beside(name: (&'static str, &'static str)) -> Figure {
     Figure { limit: None, ..kafka(name, 0.0) }
 }
 
-/// At most `limit`, by itself.
+/// A metric whose absolute value must be at most `limit`.
 pub(super) fn absolute(name: (&'static str, &'static str), limit: f64) -> Figure {
     Figure { against: Against::Nothing, ..kafka(name, limit) }
 }

@@ -1,4 +1,4 @@
-//! Share groups.
+//! Share group workloads.
 
 use super::program::seconds;
 use super::{
@@ -8,13 +8,13 @@ use super::{
 
 const NUMBER: u8 = 17;
 
-/// Small ones: it is about records, not about bytes.
+/// Records are small because these workloads measure per-record cost, not bandwidth.
 const RECORD_BYTES: usize = 100;
 
-/// The members read a backlog of one partition.
+/// A load in which the group members consume a single-partition backlog.
 fn queue(told: Told, keys: u64) -> Load {
     let told = Told { record_bytes: RECORD_BYTES, ..told };
-    // Kafka hands out whole batches, however many records a member asks for.
+    // Kafka delivers whole batches, regardless of how many records a member requests.
     let batch_bytes = if told.synced { 4_096 } else { 16_384 };
     let backlog = Produce { partitions: 1, record_bytes: RECORD_BYTES, keys, batch_bytes, ..BULK };
     Load::Program(Program { backlog: Some(backlog), ..Program::new("Queue", told) })
@@ -38,7 +38,7 @@ pub(super) fn workloads() -> Vec<Workload> {
         implicit("queue-4", "the same with 4 members", 4),
         implicit("queue-16", "the same with 16 members", 16),
         synced("queue-sync-1", "1 member waits for each record's acknowledgement", 1),
-        synced("queue-sync-16", "16 members, each of which does", 16),
+        synced("queue-sync-16", "the same with 16 members", 16),
         seconds(
             NUMBER,
             "queue-latency",

@@ -1,4 +1,4 @@
-//! How clients are set up for a workload.
+//! Client settings for the workloads.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ impl Produce {
             ("linger.ms", self.linger_ms.to_string()),
             ("compression.type", self.codec.to_owned()),
             ("queue.buffering.max.messages", "1000000".to_owned()),
-            // Enough to keep every partition's batch full, and little enough to stay in caches.
+            // Large enough to keep every partition's batch full, and small enough to stay in the
+            // caches.
             ("queue.buffering.max.kbytes", "65536".to_owned()),
             ("message.timeout.ms", "590000".to_owned()),
         ]);
@@ -29,13 +30,13 @@ impl Produce {
         owned(settings)
     }
 
-    /// Records that go to one partition in a row: one batch.
+    /// Number of consecutive records sent to one partition: one full batch.
     pub(crate) fn chunk(&self) -> u64 {
         (self.batch_bytes / (self.record_bytes + 8)).max(1) as u64
     }
 }
 
-/// The Java producer's settings for the same load. Its own default of 128 KiB for the socket's buffer makes it
+/// The Java producer's settings for the same load. Its default 128 KiB socket buffer would make it
 /// copy large requests many times.
 pub(crate) fn java_settings(load: &Produce) -> Settings {
     owned(BTreeMap::from([
@@ -63,7 +64,7 @@ impl Steady {
     }
 }
 
-/// A consumer that is told of records at once, and does not rest when its queue is full.
+/// Consumer settings for minimal fetch delay and a short backoff when the local queue is full.
 pub(crate) fn consumer() -> Settings {
     owned(BTreeMap::from([
         ("fetch.wait.max.ms", "500".to_owned()),

@@ -1,4 +1,4 @@
-//! Brokers that are not at full load: a few thousand records a second, beside what the device itself needs.
+//! Workloads at moderate load, a few thousand records per second, compared with the raw device.
 
 use super::{
     Against, BULK, CPU_PER_REQUEST, Figure, GB, Load, Produce, SINGLE, Workload, absolute, beside,

@@ -1,4 +1,4 @@
-//! Transactions.
+//! Transaction workloads.
 
 use super::program::seconds;
 use super::{Figure, Load, Program, Told, Workload, beside, faster, kafka};
@@ -55,7 +55,7 @@ pub(super) fn workloads() -> Vec<Workload> {
             }),
             vec![
                 kafka(("e2e_p99_us", "p99 us until a reader of committed records has it"), 0.5),
-                // A record waits up to 100 ms for its commit, whatever the broker does.
+                // A record waits up to 100 ms for its commit, regardless of the broker.
                 beside(("visible_p99_us", "p99 us of that from the commit on")),
             ],
         ),

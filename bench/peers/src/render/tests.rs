@@ -12,7 +12,7 @@ fn run(pair: usize, turn: usize, system: System, figures: &[(&str, f64)]) -> Run
     }
 }
 
-/// Floor, Kafka, Corelog, then the same backwards, and so on; both sides get slower together.
+/// Runs floor, Kafka and Corelog in alternating order, with all systems slowing down together.
 fn eight_pairs() -> Vec<RunRow> {
     let mut order = [(System::Floor, 0.2), (System::Kafka, 1.5), (System::Corelog, 0.4)];
     let mut runs = Vec::new();
@@ -57,7 +57,8 @@ fn drift_that_both_sides_share_is_not_in_the_ratio() {
 fn the_control_is_of_the_same_system_next_to_itself() {
     let results = results(&bulk(), &eight_pairs(), false);
     let control = results[0].control.unwrap();
-    // Between pairs 0 and 1 Corelog follows itself, between 1 and 2 the floor does, and so on.
+    // Corelog runs twice in a row between pairs 0 and 1, the floor server between pairs 1 and 2,
+    // and so on.
     assert_eq!(control.pairs, 7);
     assert!(control.low > 1.0 && control.high < 1.11, "{control:?}");
 }

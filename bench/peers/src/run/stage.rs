@@ -1,4 +1,4 @@
-//! One workload's runs: a fresh topic each time, or one that serves all of them, and the client's job.
+//! Executes the runs of one workload: sets up fresh or shared topics and builds the client's job.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,21 +16,21 @@ use crate::{PeersError, failover};
 mod program;
 mod secured;
 
-/// Bytes that are written before a workload of many partitions counts, a batch to each. More would take minutes.
+/// Maximum bytes written to pre-fill each partition with one batch. More would take minutes.
 const FIRST_BATCHES_MAX: f64 = 2e9;
 
-/// Bytes on the wire per byte of text from which on it was not compressed.
+/// Ratio of wire bytes to payload bytes above which the data is considered uncompressed.
 const UNCOMPRESSED: f64 = 0.9;
 
-/// One workload on its systems.
+/// The state of one workload across its systems.
 pub(super) struct Stage<'a> {
     session: &'a mut Session,
     workload: &'a Workload,
-    /// Of the next run; see [`plan::Size`].
+    /// The size of the next run; see [`plan::Size`].
     pub(super) amount: f64,
-    /// Topics that serve all runs of a system.
+    /// The topic shared by all runs of each system.
     held: BTreeMap<System, Target>,
-    /// The client of all runs, where it is a program in Java.
+    /// The Java client process shared by all runs, if the workload uses one.
     program: Option<program::Process>,
 }
 
@@ -39,7 +39,7 @@ impl<'a> Stage<'a> {
         Self { session, workload, amount, held: BTreeMap::new(), program: None }
     }
 
-    /// Starts the system if need be, and fills what is only read.
+    /// Starts the system if necessary and pre-fills the topic for consume-only loads.
     pub(super) fn prepare(&mut self, system: System) -> Result<(), PeersError> {
         self.session.start(system)?;
         match &self.workload.load {
@@ -54,23 +54,23 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Bytes that are small enough for everybody's cache.
+    /// A topic size in bytes that fits in every system's cache.
     fn cached(&self) -> f64 {
         5e8_f64.min(self.amount)
     }
 
-    /// How often those are read in one run.
+    /// How many times one run reads the cached topic.
     fn passes(&self) -> u32 {
         (self.amount / self.cached()).round().max(1.0) as u32
     }
 
-    /// The topic that serves all runs of a system.
+    /// The topic shared by all runs of `system`.
     fn held(&self, system: System) -> Result<Target, PeersError> {
         let target = self.held.get(&system).cloned();
-        target.ok_or_else(|| PeersError::Plan("nothing to read".into()))
+        target.ok_or_else(|| PeersError::Plan("the topic to consume was not prepared".into()))
     }
 
-    /// A client's run over a topic that is of no use afterwards.
+    /// Measures a job and then deletes its topic.
     fn measure_once(
         &self,
         system: System,
@@ -82,7 +82,7 @@ impl<'a> Stage<'a> {
         Ok(measured)
     }
 
-    /// Deletes what was kept for all runs.
+    /// Deletes the shared topics.
     pub(super) fn clear(&mut self) -> Result<(), PeersError> {
         while let Some((system, target)) = self.held.pop_first() {
             self.session.get(system)?.delete(&target.topic)?;
@@ -90,7 +90,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// One run.
+    /// Performs one measured run.
     pub(super) fn measure(&mut self, system: System) -> Result<Measured, PeersError> {
         let flush = self.workload.flush;
         match &self.workload.load {
@@ -134,7 +134,7 @@ impl<'a> Stage<'a> {
                 self.measure_once(system, &target, &job)
             }
             Load::Secured(load) => self.secured(system, load),
-            Load::Recover => Err(PeersError::Plan("recovery has a stage of its own".into())),
+            Load::Recover => Err(PeersError::Plan("the recovery workload is run separately".into())),
         }
     }
 
@@ -205,7 +205,8 @@ impl<'a> Stage<'a> {
             }
             let target = self.session.target(system, count, false)?;
             let load = Produce { partitions: count, ..load.clone() };
-            // A partition's first batch pays for its files, on both sides. It is not counted.
+            // On both systems the first batch of a partition creates its files, so exclude it from
+            // the measurement.
             let batch_each = f64::from(count) * load.batch_bytes as f64;
             if batch_each <= FIRST_BATCHES_MAX {
                 self.session.produce(system, &target, &plan::BULK, batch_each)?;
@@ -246,7 +247,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// A run with one more figure, `name`: what its `figure` is to that of another run.
+/// Adds the metric `name` to `run`: the ratio of its `figure` to that of `other`.
 fn with_ratio(mut run: Measured, name: &str, figure: &str, other: &Measured) -> Measured {
     if let Some((this, that)) = run.0.get(figure).zip(other.0.get(figure)) {
         run.0.insert(name.into(), this / that);
@@ -254,8 +255,8 @@ fn with_ratio(mut run: Measured, name: &str, figure: &str, other: &Measured) -> 
     run
 }
 
-/// librdkafka sends records as they are, without a word, to a broker that does not advertise what it
-/// takes for a sign of the codec. Then nothing was measured of compression.
+/// Checks that the client compressed its records. librdkafka silently disables compression if the
+/// broker does not advertise the APIs from which it infers codec support.
 pub(super) fn check_compression(load: &Produce, measured: &Measured) -> Result<(), PeersError> {
     let sent = measured.0.get("sent_per_byte").copied().unwrap_or(0.0);
     if load.codec != "none" && sent > UNCOMPRESSED {

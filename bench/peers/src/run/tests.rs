@@ -41,7 +41,7 @@ fn figures_are_what_was_used_over_what_was_done() {
     ] {
         assert!((figures[name] - wanted).abs() < 1e-9, "{name}: {}", figures[name]);
     }
-    // 6 s busy, of which 3 were the broker's, 1.5 the client's and 0.5 the kernel's workers'.
+    // 6 s busy: 3 s broker, 1.5 s client, 0.5 s kernel workers.
     let cpus = thread::available_parallelism().unwrap().get() as f64;
     assert!((figures["outside_percent"] - 100.0 / (4.0 * cpus)).abs() < 1e-9, "{figures:?}");
 }
@@ -56,7 +56,7 @@ fn what_was_not_done_has_no_figure() {
 fn a_slow_machine_gets_less_to_do_and_a_fast_one_no_more() {
     assert_eq!(shortened(1e9, 2.0 * SHORT_RUN), 5e8);
     assert_eq!(shortened(1e9, 0.5 * SHORT_RUN), 1e9);
-    // Nobody said how long it took.
+    // No duration was reported.
     assert_eq!(shortened(1e9, 0.0), 1e9);
 }
 
@@ -86,7 +86,7 @@ fn a_burn_of_a_process_beside_us_is_charged_to_it() {
     child.kill().unwrap();
     child.wait().unwrap();
     let own = Usage::of(std::process::id()).unwrap().since(&own);
-    // One thread cannot use more than the time that passed; a tick is 10 ms.
+    // One thread cannot use more CPU time than the elapsed time; allow for 10 ms ticks.
     assert!(used.cpu_seconds() <= spell.seconds + 0.02, "{used:?} {spell:?}");
     assert!(own.cpu_seconds() < used.cpu_seconds(), "{own:?} {used:?}");
     assert!(spell.busy >= used.cpu_seconds() - 0.05, "{spell:?} {used:?}");

@@ -1,8 +1,9 @@
-//! Replicas that this broker is given, up to the moment when their logs are there.
+//! Creates the logs of replicas newly assigned to this broker.
 //!
-//! A log may not be possible yet: the files of an older replica are still being removed, or a shard has as many
-//! partitions as it may. That holds up nothing else that was decided. It is tried again until it succeeds or the replica
-//! is another broker's, and `broker/src/partitions/scrub.rs` has others take over meanwhile.
+//! Creation can fail temporarily: the files of a previous replica are still being deleted, or the
+//! shard is at its partition limit. Such a failure does not block other metadata changes. Creation
+//! is retried until it succeeds or the replica is reassigned; meanwhile
+//! `broker/src/partitions/scrub.rs` gets other replicas to take over.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,20 +18,22 @@ use crate::controller::decide::ChangeError;
 use crate::shard::Shard;
 use crate::shard::view::Next;
 
-/// How often the same trouble is told.
+/// Minimum interval between repeats of the same warning.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// What was told of replicas without a log, which the [view](crate::shard::view::View::unmade) knows.
+/// Rate-limits the warning about replicas without a log. The
+/// [view](crate::shard::view::View::missing_logs) tracks the replicas themselves.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
     told: Option<Nanos>,
 }
 
 impl Arrivals {
-    /// Has the whole broker go over to `next`, which leads to `image`. `homes` are those of logs that were found.
+    /// Creates missing logs, then applies `next`, which results in `image`, on every shard.
+    /// `owners` lists the logs found on disk.
     ///
     /// # Errors
-    /// As [`apply::reconcile`]: the broker ends.
+    /// Same as [`apply::reconcile`]; the broker then shuts down.
     pub(super) async fn take_in(
         &mut self,
         shard: &Rc<Shard>,
@@ -62,7 +65,7 @@ impl Arrivals {
         if self.told.is_none_or(|told| now.since(told) > TELL_EVERY) {
             self.told = Some(now);
             let count = failed.len();
-            tracing::warn!(%partition, count, reason, "no log for a new replica yet; trying again");
+            tracing::warn!(%partition, count, reason, "failed to create the log of a new replica; retrying");
         }
     }
 }

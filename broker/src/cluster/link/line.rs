@@ -1,4 +1,4 @@
-//! A connection to whoever is the controller now, made anew when it ends or when the controller changes.
+//! A connection to the active controller that reconnects when it closes or the controller changes.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -13,20 +13,20 @@ use crate::config::{Membership, StartError};
 use crate::shard::Shard;
 
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// Between two tries, at the least and at the most.
+/// Bounds of the exponential backoff between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How often the same trouble is told.
+/// Minimum interval between repeats of the same warning.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// A connection for one purpose.
+/// A connection to the controller, dedicated to one kind of request.
 pub(super) struct Line {
     world: World,
     config: PeerConfig,
     coordinators: Vec<String>,
-    /// The coordinator to ask next.
+    /// Index of the coordinator to try next.
     next: Cell<usize>,
-    /// What a coordinator said the controller's address is.
+    /// The controller's address, as reported by another coordinator.
     hint: RefCell<Option<String>>,
     peer: RefCell<Option<Peer>>,
     pause: Cell<Duration>,
@@ -51,7 +51,8 @@ impl Line {
         }
     }
 
-    /// One question to the controller. Who is none, or does not answer, is not asked the next time.
+    /// Sends one request to the controller. If the peer is not the controller or does not respond,
+    /// the next call connects to another coordinator.
     pub(super) async fn call(
         &self,
         timeout: Duration,
@@ -94,31 +95,32 @@ impl Line {
         *self.peer.borrow_mut() = None;
     }
 
-    /// What the coordinator sent makes no sense: the connection is given up.
+    /// Drops the connection after a malformed response and returns the matching error.
     pub(super) fn malformed(&self, what: String) -> ClientError {
         self.drop_peer();
         let address = "the controller".to_owned();
         ClientError::Channel(ChannelError::Malformed { address, what })
     }
 
-    /// Waits a little after a failure, longer each time.
+    /// Sleeps after a failure, with exponential backoff.
     pub(super) async fn rest(&self, world: &World, error: &ClientError) {
         let pause = self.pause.get();
         if pause >= PAUSE_MAX {
-            tracing::warn!(%error, "no controller answers");
+            tracing::warn!(%error, "cannot reach the controller; retrying");
         }
         self.pause.set((pause * 2).min(PAUSE_MAX));
-        // Brokers that lost the same controller do not all come back at the same moment.
+        // Add jitter so that brokers that lost the same controller do not all reconnect at once.
         let half = pause / 2;
         let spread = u32::try_from(world.random() % 1024).unwrap_or(0);
         world.sleep(half + half * spread / 1024).await;
     }
 }
 
-/// The cluster that the coordinators are of, as soon as one of them answers; nothing if the process is told to stop before.
+/// Returns the cluster id from the first coordinator that responds, or `None` if the process is
+/// stopped first.
 ///
 /// # Errors
-/// The cluster has agreed on formats that this program does not know.
+/// Fails if the cluster uses a format level that this release does not support.
 pub(crate) async fn find_cluster(
     world: &World,
     membership: &Membership,

@@ -1,4 +1,5 @@
-//! What this broker's directory remembers of the cluster: the level of its formats, and the broker's last registration.
+//! Cluster state persisted in the broker's data directory: the format level and the broker's last
+//! registration.
 
 use std::cell::Cell;
 
@@ -11,13 +12,13 @@ use storage::{Manifest, OpenError};
 use crate::controller::decide::ChangeError;
 use crate::shard::Shard;
 
-/// The manifest's part in it, as it is on disk.
+/// In-memory copy of the cluster state in the manifest.
 pub(super) struct Remembered {
     formats: Cell<i16>,
     registration: Cell<i64>,
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that map_err takes")]
+#[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
 fn unusable(error: OpenError) -> ChangeError {
     ChangeError::Directory(error.to_string())
 }
@@ -29,20 +30,24 @@ impl Remembered {
         Ok(Self { formats: Cell::new(formats), registration: Cell::new(registration) })
     }
 
-    /// The registration with which this broker was known last; 0 if the directory does not say.
+    /// The broker epoch of the last registration, or 0 if the manifest has none.
     pub(super) fn registration(&self) -> i64 {
         self.registration.get()
     }
 
-    /// Whether the cluster has let `broker` serve since this directory was copied.
+    /// Returns true if `broker` has served under a newer registration than this directory records,
+    /// which means that the directory is a stale copy.
     pub(super) fn is_outdated(&self, image: &Image, broker: &BrokerRecord) -> bool {
         let known = image.broker(broker.broker).filter(|it| it.directory == broker.directory);
         known.is_some_and(|it| self.registration.get() < it.served)
     }
 
-    /// Follows the cluster's level; from the one on that has room for it, also the registration of `registered`, which is this
-    /// broker once it has one. Nothing may be written before that belongs to a level, and the controller lets a broker serve
-    /// only once it has applied its registration: so this comes before any shard sees the image.
+    /// Persists the cluster's format level and, if that level supports it, the broker epoch of
+    /// `registered` (this broker, once it has registered).
+    ///
+    /// Must run before any shard sees the image: no data in a new format may be written before its
+    /// level is persisted, and the controller unfences a broker as soon as the broker has applied
+    /// its registration.
     pub(super) async fn agree(
         &self,
         shard: &Shard,
@@ -64,7 +69,7 @@ impl Remembered {
         let noted = Manifest::note(&shard.world, &shard.config.dir, level, registration).await;
         noted.map_err(unusable)?;
         if self.formats.replace(level) != level {
-            tracing::info!(level, "the cluster's formats have a new level");
+            tracing::info!(level, "cluster format level changed");
         }
         self.registration.set(registration);
         Ok(())

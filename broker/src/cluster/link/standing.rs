@@ -1,8 +1,10 @@
-//! Whether this broker still leads what it remembers as its own. Pure: it is told the time.
+//! The leadership lease: decides whether this broker can still assume that it leads its partitions.
+//! Does no I/O; the caller passes in the time.
 //!
-//! One that was cut off, stood still or was fenced may have been replaced. That somebody answers again does not settle this:
-//! heartbeats and metadata come by different connections. It is settled once the broker has applied all that the controller had
-//! decided when it answered.
+//! A broker that was isolated, paused or fenced may have been replaced as leader. A new heartbeat
+//! response does not rule that out, because heartbeats and metadata use different connections. The
+//! lease is valid again once the broker has applied all the metadata that the controller had when
+//! it responded.
 
 use std::time::Duration;
 
@@ -10,27 +12,29 @@ use metadata::record::BrokerState;
 use protocol::Offset;
 use runtime::Nanos;
 
-/// The controller does not give up on a broker sooner after it has sent a heartbeat; it waits for 2 s.
+/// The controller does not fence a broker within this time of a heartbeat being sent; its session
+/// timeout is 2 s.
 pub(super) const FENCED_AFTER: Duration = Duration::from_millis(1_800);
-/// Followers that keep asking for so long, while no controller answers, have no other leader: the coordinators are gone.
+/// If followers keep fetching for this long while no controller responds, they have no other
+/// leader: the coordinators are down.
 const FOLLOWERS_PROVE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Doubt {
     None,
-    /// From then on, until the controller has answered.
+    /// Uncertain since this time, until the controller responds.
     Unanswered(Nanos),
-    /// Until the metadata is applied up to this version.
+    /// Uncertain until the metadata is applied up to this version.
     Behind(Offset),
 }
 
-/// See the module.
+/// Tracks whether this broker's view of its leaderships is still valid.
 #[derive(Debug)]
 pub(super) struct Standing {
-    /// What the controller said last.
+    /// The broker state last reported by the controller.
     pub(super) state: BrokerState,
     doubt: Doubt,
-    /// Clients are sent to others.
+    /// Whether clients are being redirected to other brokers.
     is_cut_off: bool,
 }
 
@@ -38,12 +42,13 @@ impl Standing {
     pub(super) const NEW: Self =
         Self { state: BrokerState::Fenced, doubt: Doubt::None, is_cut_off: false };
 
-    /// Whether nothing says that others lead in its place.
+    /// Returns true if there is no sign that other brokers have taken over this broker's
+    /// partitions.
     pub(super) fn is_in_charge(&self) -> bool {
         self.state != BrokerState::Fenced && self.doubt == Doubt::None
     }
 
-    /// A heartbeat was answered with `state` by a controller whose metadata was at `version`.
+    /// Records a heartbeat response with `state` from a controller whose metadata was at `version`.
     pub(super) fn answered(&mut self, state: BrokerState, version: Offset, applied: Offset) {
         let is_fenced = state == BrokerState::Fenced;
         self.is_cut_off |= is_fenced && self.state == BrokerState::Serving && applied < version;
@@ -56,14 +61,16 @@ impl Standing {
         }
     }
 
-    /// What was due at `due` happens `now`. A process that stood still reads what was sent long ago.
+    /// Records that a timer due at `due` fired at `now`. After a long pause the process reads stale
+    /// messages, so the lease becomes uncertain.
     pub(super) fn note_delay(&mut self, due: Nanos, now: Nanos) {
         if now.since(due) > FENCED_AFTER {
             self.doubt = Doubt::Unanswered(now);
         }
     }
 
-    /// Whether clients are to look for other leaders; `is_silent`: nobody has been heard for long.
+    /// Returns true if clients should be redirected to other leaders. `is_silent` means that
+    /// neither the controller nor a follower has been in contact recently.
     pub(super) fn look_around(&mut self, now: Nanos, is_silent: bool) -> bool {
         self.doubt = match self.doubt {
             _ if is_silent => Doubt::Unanswered(now),
@@ -85,7 +92,7 @@ mod tests {
     fn serving() -> Standing {
         let mut standing = Standing::NEW;
         standing.answered(Fenced, version(5), version(4));
-        assert!(!standing.look_around(Nanos::ZERO, false), "one that starts is not cut off");
+        assert!(!standing.look_around(Nanos::ZERO, false), "a starting broker is not isolated");
         standing.answered(Serving, version(9), version(5));
         assert!(standing.is_in_charge());
         standing
@@ -103,7 +110,7 @@ mod tests {
     fn one_that_was_cut_off_waits_for_what_was_decided_meanwhile_and_no_more() {
         let mut standing = serving();
         assert!(standing.look_around(Nanos::ZERO, true));
-        assert!(standing.look_around(Nanos::ZERO, false), "a follower's question proves nothing");
+        assert!(standing.look_around(Nanos::ZERO, false), "a follower fetch alone does not end isolation");
         standing.answered(Serving, version(20), version(9));
         assert!(standing.look_around(Nanos::ZERO, false));
         standing.answered(Serving, version(30), version(20));

@@ -1,4 +1,5 @@
-//! The metadata as the coordinators tell it: batch by batch, or a snapshot in parts.
+//! Builds the metadata image from the controller's responses: record batches, or a snapshot in
+//! parts.
 
 use metadata::snapshot::SnapshotReader;
 use metadata::{Image, Record, log};
@@ -6,25 +7,25 @@ use protocol::batch::RawBatch;
 use protocol::native::cluster::{FollowAnswer, Part};
 use protocol::{BrokerId, Offset};
 
-/// What an answer brought.
+/// The change carried by one metadata fetch response.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum News {
-    /// Nothing, or a snapshot's part that is not the last.
+    /// No change, or a snapshot part other than the last.
     Nothing,
-    /// The next records.
+    /// New records that follow the previous image.
     Records(Vec<Record>),
-    /// Another image altogether: what lay between is no longer told.
+    /// A snapshot replaced the image, because the intermediate records are no longer available.
     Replaced,
 }
 
-/// How far this broker has heard.
+/// The metadata that this broker has fetched so far.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     image: Image,
     part: Option<Reading>,
 }
 
-/// A snapshot of which some batches are here.
+/// A snapshot that has been partly received.
 #[derive(Debug)]
 struct Reading {
     version: i64,
@@ -33,17 +34,17 @@ struct Reading {
 }
 
 impl Tail {
-    /// What all records so far say.
+    /// The image built from all records received so far.
     pub(super) fn image(&self) -> &Image {
         &self.image
     }
 
-    /// Whether more of a snapshot is to come.
+    /// Returns true while a snapshot is only partly received.
     pub(super) fn is_reading(&self) -> bool {
         self.part.is_some()
     }
 
-    /// What to ask next, as `broker`.
+    /// Builds the next metadata fetch request for `broker`.
     pub(super) fn question(&self, broker: BrokerId) -> protocol::native::cluster::Follow {
         protocol::native::cluster::Follow {
             broker: broker.get(),
@@ -54,10 +55,11 @@ impl Tail {
         }
     }
 
-    /// Takes in an answer and the batches that came with it.
+    /// Applies a fetch response and the batches in its payload.
     ///
     /// # Errors
-    /// What came is not the metadata that follows; it is asked for again.
+    /// Fails if the payload is invalid or does not continue the current image. The caller then
+    /// fetches again.
     pub(super) fn take(&mut self, answer: FollowAnswer, payload: &[u8]) -> Result<News, String> {
         match answer.snapshot {
             Some(part) => self.take_part(answer.end, part, payload),
@@ -71,7 +73,7 @@ impl Tail {
         for_each_batch(payload, |batch| {
             let begins = batch.base_offset();
             if begins > image.version() {
-                return Err(format!("records {}..{begins} were left out", image.version()));
+                return Err(format!("metadata records {}..{begins} are missing", image.version()));
             }
             let records = log::read_batch(&batch).map_err(|error| error.to_string())?;
             let known = image.version().since(begins) as usize;
@@ -95,7 +97,7 @@ impl Tail {
             None if part.first == 0 => {
                 Reading { version, batches: 0, reader: SnapshotReader::default() }
             }
-            None => return Err("a snapshot that does not begin at its first batch".to_owned()),
+            None => return Err("the metadata snapshot does not start at its first batch".to_owned()),
         };
         for_each_batch(payload, |batch| {
             reading.batches += 1;
@@ -106,7 +108,7 @@ impl Tail {
             return Ok(News::Nothing);
         }
         let snapshot = reading.reader.newest().filter(|it| it.version.get() == version);
-        let snapshot = snapshot.ok_or("an incomplete snapshot")?;
+        let snapshot = snapshot.ok_or("the metadata snapshot is incomplete")?;
         self.image = Image::restore(snapshot.version, &snapshot.records)
             .map_err(|error| error.to_string())?;
         Ok(News::Replaced)
@@ -125,7 +127,7 @@ fn for_each_batch(
     Ok(())
 }
 
-/// A version as the wire has it.
+/// Converts a metadata version from its wire representation.
 pub(super) fn version(number: i64) -> Offset {
     Offset::new(number).unwrap_or(Offset::ZERO)
 }

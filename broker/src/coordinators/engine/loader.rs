@@ -1,4 +1,4 @@
-//! Reading a partition of an internal topic back, from its first record on.
+//! Replays a partition of an internal topic from its first record.
 
 use protocol::batch::builder::ControlMarker;
 use protocol::batch::compress::{decompress, output_limit};
@@ -13,18 +13,20 @@ use crate::shard::Shard;
 
 const READ_BYTES: usize = 1 << 20;
 
-/// What a partition holds.
+/// An entry read from the partition during replay.
 pub(super) enum Found<'a> {
     /// A record: the producer in whose transaction it was written, if it was.
     Record(Option<i64>, StoredRecord<'a>),
-    /// The transaction of a producer has ended, and whether it was committed.
+    /// A transaction marker: the producer ID, and whether the transaction was committed.
     End(i64, bool),
 }
 
-/// Gives every record of `log` below `end` to `replay`, in order. Returns how many there were.
+/// Passes every record of `log` below `end` to `replay`, in order. Returns the number of data
+/// records.
 ///
 /// # Errors
-/// In words for people: the log cannot be read now, or has lost records and `skips_lost` is false.
+/// A human-readable message if the log cannot be read or decoded, or if it has lost records and
+/// `skip_lost` is false.
 pub(super) async fn load(
     shard: &Shard,
     log: &Log,
@@ -39,8 +41,8 @@ pub(super) async fn load(
         let read = match log.read(from, limit).await {
             Ok(read) => read,
             Err(ReadError::Lost(lost)) if skips_lost => {
-                tracing::error!(partition = %log.partition(), ?lost, "records of an internal topic are lost");
-                from = Offset::new(lost.end).ok_or("a loss without an end")?;
+                tracing::error!(partition = %log.partition(), ?lost, "internal topic has lost records; skipping them during load");
+                from = Offset::new(lost.end).ok_or("lost offset range has an invalid end offset")?;
                 continue;
             }
             Err(error) => return Err(error.to_string()),
@@ -86,7 +88,7 @@ pub(super) async fn load(
             shard.world.turn_if_needed().await;
         }
         if next <= from {
-            return Err(format!("no batch is at offset {from}"));
+            return Err(format!("no batch found at offset {from}"));
         }
         from = next;
     }

@@ -1,4 +1,4 @@
-//! When the parts of a machine want to be woken.
+//! Per-key timers for a state machine.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -6,16 +6,17 @@ use std::collections::BTreeSet;
 use runtime::sync::Notify;
 use runtime::{Nanos, World};
 
-/// What [`Timers`] has noted for one key; it is kept beside what is to be woken.
+/// The deadline that [`Timers`] holds for one key. It is stored in the group or transaction that
+/// owns the timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Timer(Nanos);
 
 impl Timer {
-    /// Nothing is noted.
+    /// No timer is set.
     pub(crate) const NONE: Self = Self(Nanos::MAX);
 }
 
-/// Keys by the time at which they are due. Each stands here once at most.
+/// Keys ordered by deadline. Each key appears at most once.
 pub(crate) struct Timers<K> {
     due: RefCell<BTreeSet<(Nanos, K)>>,
     changed: Notify,
@@ -29,8 +30,9 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Clone + Ord> Timers<K> {
-    /// Notes that `key` is due at `at`, if that is earlier than what is noted: a heartbeat only makes it later, and costs
-    /// nothing here. Who is woken too early sets its timer anew.
+    /// Schedules `key` for `at`, unless it is already scheduled to fire by then. Heartbeats only
+    /// extend deadlines, so they cost nothing here. A key whose timer fires too early sets the
+    /// timer again.
     pub(crate) fn set(&self, key: &K, timer: &mut Timer, at: Nanos) {
         if at >= timer.0 {
             return;
@@ -43,7 +45,8 @@ impl<K: Clone + Ord> Timers<K> {
         self.changed.notify_all();
     }
 
-    /// Wakes each key when it is due, until [`Self::close`]. `wake` must take the key's [`Timer`] for [`Timer::NONE`].
+    /// Calls `wake` for each key at its deadline, until [`Self::close`] is called. `wake` must
+    /// reset the key's [`Timer`] to [`Timer::NONE`].
     pub(crate) async fn run(&self, world: &World, wake: impl Fn(&K)) {
         while !self.closed.get() {
             let next = self.due.borrow().first().map(|(at, _)| *at);
@@ -56,7 +59,7 @@ impl<K: Clone + Ord> Timers<K> {
                     }
                 }
                 Some(at) => {
-                    // Either way we look again.
+                    // Whether the wait times out or the timers change, the loop checks again.
                     let _in_time = world.timeout(at.since(now), self.changed.notified()).await;
                 }
                 None => self.changed.notified().await,
@@ -64,7 +67,7 @@ impl<K: Clone + Ord> Timers<K> {
         }
     }
 
-    /// Nothing is woken any more.
+    /// Stops firing timers and makes [`Self::run`] return.
     pub(crate) fn close(&self) {
         self.closed.set(true);
         self.changed.notify_all();
@@ -106,6 +109,6 @@ mod tests {
 
             woken.take()
         });
-        assert_eq!(woken.expect("nothing is stuck"), [("b", 3), ("a", 5)]);
+        assert_eq!(woken.expect("the simulation does not deadlock"), [("b", 3), ("a", 5)]);
     }
 }

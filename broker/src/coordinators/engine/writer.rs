@@ -1,7 +1,8 @@
-//! Records on their way into one partition of an internal topic.
+//! Batches and writes records to one partition of an internal topic.
 //!
-//! What arrives while a batch is being written gathers into the next one, so many commits cost one append and one place
-//! in the journal. Batches are written one after the other, and what waits for them is settled in order.
+//! Records that arrive while a batch is being written are collected into the next batch, so many
+//! offset commits share one append and one journal entry. Batches are written one at a time, and
+//! their completions run in order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,24 +23,24 @@ use crate::shard::Shard;
 
 pub(crate) use state_machines::{Key, Records, TOPIC_ID_HEADER};
 
-/// A batch that has so many bytes takes no further entries.
+/// A batch that has reached this size accepts no more entries.
 const BATCH_BYTES: usize = 256 * 1024;
-/// An entry of so many bytes goes alone, so that it cannot make a batch too large for others.
+/// An entry larger than this gets its own batch, so that it cannot make a shared batch too large.
 const ALONE_BYTES: usize = 64 * 1024;
-/// Bytes that may wait to be written. What comes then is refused, and clients try again.
+/// Maximum number of queued bytes. Further writes are rejected with a retriable error.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
-/// How long the other replicas may take, as in Kafka (`offsets.commit.timeout.ms`).
+/// Timeout for replicating a write, the default of Kafka's `offsets.commit.timeout.ms`.
 const COMMIT_MS_MAX: i32 = 5_000;
 
-/// In whose name something is written.
+/// Whether a write is the broker's own, part of a producer's transaction, or a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The broker's own.
+    /// A non-transactional write by the broker.
     Own,
-    /// A producer's, in its transaction.
+    /// A write on behalf of a producer, as part of its transaction.
     InTransaction(ProducerId, ProducerEpoch),
-    /// No records: a transaction ends here.
+    /// A transaction marker, which carries no data records.
     End(TransactionEnd),
 }
 
@@ -49,7 +50,7 @@ struct Entry<T> {
     then: T,
 }
 
-/// Records that wait to be written to one partition.
+/// The queue of records to be written to one partition.
 pub(crate) struct Writer<T> {
     waiting: RefCell<VecDeque<Entry<T>>>,
     waiting_bytes: Cell<usize>,
@@ -69,10 +70,10 @@ impl<T> Default for Writer<T> {
 }
 
 impl<T> Writer<T> {
-    /// Takes records, and what follows once they are committed.
+    /// Queues records, with the completion to run once they are committed.
     ///
     /// # Errors
-    /// Too much waits already, or the partition is not ours any more; `then` comes back.
+    /// The queue is full or the writer is closed. `completion` is returned with the error code.
     pub(crate) fn put(&self, kind: Kind, records: Records, then: T) -> Result<(), (ErrorCode, T)> {
         if self.closed.get() {
             return Err((ErrorCode::NotCoordinator, then));
@@ -86,13 +87,14 @@ impl<T> Writer<T> {
         Ok(())
     }
 
-    /// Takes no more.
+    /// Closes the writer. Queued and later writes fail with `NotCoordinator`.
     pub(crate) fn close(&self) {
         self.closed.set(true);
         self.changed.notify_all();
     }
 
-    /// Writes what comes, until [`Self::close`]; `settle` gets what became of it.
+    /// Writes queued entries until [`Self::close`] is called, and passes the outcome of each to
+    /// `complete`.
     pub(crate) async fn run(
         &self,
         shard: &Rc<Shard>,
@@ -112,7 +114,8 @@ impl<T> Writer<T> {
                 shard.room().await;
             }
             let outcome = match entries[0].kind {
-                // This broker may lead the next epoch, too, with a machine that would never hear of these records.
+                // This broker may also lead the next epoch, with a new state machine that would
+                // never replay these records.
                 _ if self.closed.get() => Err(ErrorCode::NotCoordinator),
                 Kind::End(end) => end_transaction(shard, partition, &end).await,
                 kind => append(shard, partition, kind, &entries).await,
@@ -123,7 +126,7 @@ impl<T> Writer<T> {
         }
     }
 
-    /// As many entries as make a batch.
+    /// Dequeues the entries that form the next batch.
     fn next_batch(&self) -> Vec<Entry<T>> {
         let mut waiting = self.waiting.borrow_mut();
         let mut batch: Vec<Entry<T>> = Vec::new();
@@ -157,7 +160,7 @@ async fn append<T>(
 ) -> Result<(), ErrorCode> {
     let mut builder = BatchBuilder::new(Compression::None);
     if let Kind::InTransaction(id, epoch) = kind {
-        // The broker writes in the producer's name, beside the producer's own sequence.
+        // The broker writes on behalf of the producer, outside the producer's sequence numbering.
         builder.set_producer(id, epoch, -1).set_transactional();
     }
     let now_ms = shard.world.wall_ms();
@@ -180,14 +183,14 @@ async fn append<T>(
     match appending.outcomes().first() {
         Some(Ok(_landed)) => Ok(()),
         Some(Err(refusal)) => {
-            tracing::warn!(%partition, code = %refusal.code, "records of an internal topic were not written");
+            tracing::warn!(%partition, code = %refusal.code, "failed to write records to internal topic");
             Err(told(refusal.code))
         }
         None => Err(ErrorCode::UnknownServerError),
     }
 }
 
-/// Writes down how a transaction ended, and waits until that is below the high watermark.
+/// Appends a transaction marker and waits until it is below the high watermark.
 async fn end_transaction(
     shard: &Rc<Shard>,
     id: TopicPartition,
@@ -199,7 +202,7 @@ async fn end_transaction(
     until_committed(shard, partition, &placed, patience).await
 }
 
-/// What clients are told when a record could not be written, as Kafka has it.
+/// Maps an append error to the error code that is returned to clients, as Kafka does.
 const fn told(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::UnknownTopicOrPartition
@@ -207,7 +210,7 @@ const fn told(code: ErrorCode) -> ErrorCode {
         | ErrorCode::NotEnoughReplicasAfterAppend
         | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        // What a transaction writes may be refused for what it is.
+        // Transactional writes can fail validation; the client needs the original code.
         ErrorCode::InvalidTxnState | ErrorCode::InvalidProducerEpoch => code,
         _ => ErrorCode::UnknownServerError,
     }

@@ -1,4 +1,4 @@
-//! What administrators ask: which groups there are, what they look like, and to forget them.
+//! Administrative operations: listing, describing and deleting groups.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::coordinators::engine::{at_all_homes, at_home};
 use crate::coordinators::shares;
 use crate::shard::Shard;
 
-/// A group in a list.
+/// One entry of a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listed {
     pub(crate) id: String,
@@ -22,7 +22,7 @@ pub(crate) struct Listed {
     pub(crate) kind: &'static str,
 }
 
-/// A group from near.
+/// A classic group as reported by DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) state: &'static str,
@@ -31,10 +31,10 @@ pub(crate) struct Seen {
     pub(crate) members: Vec<Described>,
 }
 
-/// Every group of this broker.
+/// Lists all groups that this broker coordinates.
 ///
 /// # Errors
-/// Some are still being loaded.
+/// A partition of `__consumer_offsets` is still loading or was closed.
 pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
     let lists = at_all_homes(shard, |home: &Home| {
         let groups = home.machine.groups.borrow();
@@ -72,10 +72,11 @@ pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
     Ok(lists.await?.into_iter().flatten().collect())
 }
 
-/// One KIP-848 group's state and members.
+/// Describes the state and members of a consumer group (KIP-848).
 ///
 /// # Errors
-/// It is not there, is of another kind, or cannot be asked.
+/// The group does not exist or has another type, or its group coordinator is not available on this
+/// broker.
 pub(crate) async fn describe_consumer(
     shard: &Rc<Shard>,
     group: &str,
@@ -92,10 +93,11 @@ pub(crate) async fn describe_consumer(
     .await
 }
 
-/// One classic group's state and members.
+/// Describes the state and members of a classic group.
 ///
 /// # Errors
-/// It is not there, is of another kind, or cannot be asked.
+/// The group does not exist or has another type, or its group coordinator is not available on this
+/// broker.
 pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Seen, ErrorCode> {
     let id = group.to_owned();
     at_home(shard, group, move |_there, home: Rc<Home>| async move {
@@ -114,10 +116,11 @@ pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Seen, Err
     .await
 }
 
-/// Forgets a group that has no members; it is off the disk's record when this returns.
+/// Deletes an empty group. Returns once the tombstones are committed.
 ///
 /// # Errors
-/// It is not there, has members, or cannot be asked.
+/// The group does not exist or has members, or its group coordinator is not available on this
+/// broker.
 pub(crate) async fn delete(shard: &Rc<Shard>, group: &str) -> Result<(), ErrorCode> {
     if let Ok(share) = share_members::describe(shard, group).await {
         if !share.members.is_empty() {

@@ -1,4 +1,4 @@
-//! What members of KIP-848 groups ask.
+//! Routes ConsumerGroupHeartbeat requests (KIP-848) to their group.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,11 +17,12 @@ use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use crate::shard::who::Who;
 
-/// A heartbeat, as it travels between shards. What is `None` has not changed.
+/// A ConsumerGroupHeartbeat request in a form that can be sent between shards. Fields that are
+/// `None` are unchanged.
 #[derive(Debug, Clone)]
 pub(crate) struct HeartbeatRequest {
     pub(crate) group: String,
-    /// Empty if the broker shall make one.
+    /// Empty if the broker must generate the member ID.
     pub(crate) member_id: String,
     pub(crate) epoch: i32,
     pub(crate) instance_id: Option<String>,
@@ -33,15 +34,15 @@ pub(crate) struct HeartbeatRequest {
     pub(crate) expression: Option<String>,
     pub(crate) assignor: Option<String>,
     pub(crate) owned: Option<Partitions>,
-    /// Who sends it, if there may be topics that he must not know of.
+    /// The requesting client, if ACLs may hide topics from it.
     pub(crate) who: Option<Arc<Who>>,
 }
 
-/// A member joins, lives, tells what has changed, or goes.
+/// Handles a ConsumerGroupHeartbeat request on the shard that owns the group.
 pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: HeartbeatRequest) -> Told {
     let group = request.group.clone();
     let told = at_home(shard, &group, move |there, home: Rc<Home>| {
-        // Here, not in the future: heartbeats keep the order in which they came.
+        // Submit outside the future, so that heartbeats are processed in arrival order.
         let asked = ask(&there, &home, request);
         async move {
             match asked {
@@ -66,7 +67,7 @@ fn ask(
 ) -> Result<runtime::sync::OneReceiver<Told>, Refusal> {
     let group = request.group.clone();
     if request.epoch == 0 {
-        // A request that is refused anyway must not change the group's protocol.
+        // An invalid request must not change the group's protocol.
         if let Some(expression) = &request.expression {
             compile_expression(expression)?;
         }
@@ -99,7 +100,7 @@ fn to_beat(shard: &Shard, home: &Home, request: HeartbeatRequest) -> Beat {
         Rc::from(request.member_id)
     };
     let image = shard.view.image();
-    // What is set for this group alone.
+    // Group-level configuration overrides.
     let own = image.configs(&Resource::Group(request.group));
     let millis = |name: &str, otherwise| {
         let set = own.and_then(|own| own.get(name)?.parse().ok());
@@ -128,7 +129,8 @@ fn to_beat(shard: &Shard, home: &Home, request: HeartbeatRequest) -> Beat {
     }
 }
 
-/// The topics for a member: its expressions find only those that it may describe.
+/// Topic metadata filtered for one member: its regular expressions match only topics it is
+/// authorized to describe.
 struct Described<'a> {
     shard: &'a Shard,
     image: Rc<Image>,

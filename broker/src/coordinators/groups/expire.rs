@@ -1,4 +1,4 @@
-//! Forgetting: offsets that nobody has used for long, groups that nobody is in, offsets of topics that are gone.
+//! Deletes expired offsets, empty groups, and the offsets of deleted topics.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -14,15 +14,15 @@ use super::offsets::{Committed, Offsets, Place};
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
 
-/// A group without members and offsets is kept for so long: its members may be about to come back.
+/// How long a group with no members and no offsets is kept, in case its members rejoin.
 const EMPTY_KEPT: Duration = Duration::from_secs(60);
 
-/// Looks after a partition's groups until it is given up.
+/// Periodically expires offsets and empty groups until the partition is closed.
 pub(super) async fn run(home: &Home, shard: &Rc<Shard>) {
     let mut checked = shard.world.now();
     while !home.is_closed() {
         let nap = home.machine.settings.check_every.min(EMPTY_KEPT);
-        // Closing the partition does not end the sleep; the broker's stop does.
+        // Stopping the broker interrupts the sleep; closing the partition does not.
         if shard.world.timeout(nap, shard.world.stopping()).await.is_ok() || home.is_closed() {
             return;
         }
@@ -57,7 +57,7 @@ fn forget_old_offsets(home: &Home, shard: &Shard) {
     }
 }
 
-/// The offsets of a group that nobody needs any more (KIP-211).
+/// Returns the partitions whose committed offsets have expired (KIP-211).
 fn outdated(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<Place> {
     let is_over = |since_ms: i64| now_ms.saturating_sub(since_ms) >= retention_ms;
     let classic = match &group.kind {
@@ -82,13 +82,13 @@ fn outdated(group: &Group, now_ms: i64, retention_ms: i64) -> Vec<Place> {
             };
             return due_places(group, due);
         }
-        // They have none.
+        // Share groups have no committed offsets.
         Kind::Share(_) => return Vec::new(),
     };
     let due = |topic: &str, committed: &Committed| match committed.expire_ms {
         Some(expire_ms) => now_ms >= expire_ms && classic.state() == State::Empty,
         None => match (classic.state(), classic.protocol_type()) {
-            // Nobody was ever a member: somebody keeps offsets here by hand.
+            // The group never had members: standalone consumers use it only to store offsets.
             (State::Empty, None) => is_over(committed.commit_ms),
             (State::Empty, Some(_)) => is_over(committed.commit_ms.max(classic.state_since_ms())),
             (State::Stable, Some(_)) => {
@@ -120,7 +120,7 @@ fn remove_idle_groups(home: &Home, shard: &Shard) {
                 Kind::Classic(classic) => classic.state_since_ms(),
                 Kind::Consumer(consumer) => consumer.empty_since_ms(),
                 Kind::Streams(streams) => streams.empty_since_ms(),
-                // It stays until somebody deletes it, as in Kafka.
+                // As in Kafka, a share group remains until it is deleted explicitly.
                 Kind::Share(_) => return false,
             };
             group.kind.is_idle() && group.offsets.is_empty() && since_ms <= before_ms
@@ -132,7 +132,7 @@ fn remove_idle_groups(home: &Home, shard: &Shard) {
     }
 }
 
-/// Removes a group with all that is known of it. Whether it may go was looked at before.
+/// Deletes a group and all its records. The caller must have checked that the group is empty.
 pub(super) fn remove(home: &Home, shard: &Shard, id: &Rc<str>, done: Option<Done>) {
     let groups = home.machine.groups.borrow();
     let group = groups.get(id);
@@ -150,7 +150,7 @@ pub(super) fn remove(home: &Home, shard: &Shard, id: &Rc<str>, done: Option<Done
         Some((Kind::Streams(streams), _)) => streams.take_back(&mut lines),
         Some((Kind::Classic(_), false)) | None => Ok(()),
     }
-    .expect("ids that a record carried");
+    .expect("IDs that were stored before fit a record");
     drop(groups);
     let then = Then::Removed { group: Rc::clone(id), places, done };
     if lines.is_empty() {
@@ -160,7 +160,7 @@ pub(super) fn remove(home: &Home, shard: &Shard, id: &Rc<str>, done: Option<Done
     }
 }
 
-/// Forgets some offsets of a group.
+/// Deletes a group's committed offsets for `partitions`.
 pub(super) fn forget(
     home: &Home,
     shard: &Shard,
@@ -178,12 +178,13 @@ fn take_back(id: &str, places: &[Place]) -> Records {
     for (topic, partition) in places {
         lines
             .tombstone(&GroupKey::Offset { group: id, topic, partition: *partition })
-            .expect("names that a record carried");
+            .expect("names that were stored before fit a record");
     }
     lines
 }
 
-/// A topic is gone: what was read of it counts for no other topic that may get its name.
+/// Deletes the offsets of a deleted topic, so that they do not apply to a new topic with the same
+/// name.
 pub(super) fn forget_topic(home: &Home, shard: &Shard, name: &str) {
     forget_in_each_group(home, shard, |offsets| {
         let mut places = offsets.matching(|topic, _| topic == name);
@@ -235,7 +236,8 @@ mod tests {
         }
     }
 
-    /// A group as a record tells of it, in its state since day 3, with offsets of `t` and `u` from day 1 and day 5.
+    /// Builds a group that entered its state on day 3, with offsets for `t` and `u` committed on
+    /// days 1 and 5.
     fn group(protocol_type: &str, members: Vec<MemberMetadata<'_>>) -> Group {
         let now = Now { at: Nanos::ZERO, wall_ms: 3 * DAY_MS };
         let value = GroupMetadataValue {
@@ -259,17 +261,17 @@ mod tests {
 
     #[test]
     fn offsets_are_forgotten_a_week_after_anybody_needed_them() {
-        // Kept by hand: each a week after its commit.
+        // Standalone consumers: each offset expires a week after its commit.
         let by_hand = group("", vec![]);
         assert_eq!(forgotten(&by_hand, 7), [""; 0]);
         assert_eq!(forgotten(&by_hand, 8), ["t"]);
         assert_eq!(forgotten(&by_hand, 12), ["t", "u"]);
-        // A group that lost its members on day 3: not before a week after that.
+        // The group became empty on day 3, so no offset expires until a week after that.
         let empty = group("consumer", vec![]);
         assert_eq!(forgotten(&empty, 9), [""; 0]);
         assert_eq!(forgotten(&empty, 10), ["t"]);
         assert_eq!(forgotten(&empty, 12), ["t", "u"]);
-        // Members that read `t` keep its offset for ever; that of `u` goes.
+        // The offset of the subscribed topic `t` never expires; the offset of `u` does.
         let member = MemberMetadata {
             member_id: "m",
             session_timeout: 10_000,
@@ -277,7 +279,7 @@ mod tests {
             ..MemberMetadata::default()
         };
         assert_eq!(forgotten(&group("consumer", vec![member.clone()]), 100), ["u"]);
-        // What members of another kind read is not known.
+        // Subscriptions of other protocol types cannot be decoded, so no offset expires.
         assert_eq!(forgotten(&group("connect", vec![member]), 100), [""; 0]);
     }
 

@@ -1,7 +1,8 @@
-//! One partition of `__consumer_offsets` that is led here, and the groups that live in it.
+//! The groups of one `__consumer_offsets` partition that this shard leads.
 //!
-//! The machines of the groups decide; here their actions are carried out: answers go to the clients that wait, records to
-//! the partition, and what became of the records back to the machines.
+//! The groups' state machines return actions, and this module performs them: it sends responses to
+//! waiting clients, writes records to the partition, and reports the outcome of each write back to
+//! the state machine.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,52 +30,52 @@ use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use crate::shard::quota::{self, Quota};
 
-/// Who is told what became of a record.
+/// Notifies a waiting request of the outcome of a write.
 pub(crate) type Done = OneSender<Result<(), ErrorCode>>;
 
-/// A partition and the offset that counts for it from now on, if any.
+/// A topic, a partition index, and the new committed offset (`None` deletes the offset).
 pub(crate) type Change = (Rc<str>, i32, Option<Committed>);
 
-/// What follows once records are committed, or could not be written.
+/// The action to perform once a write has been committed or has failed.
 pub(crate) enum Then {
-    /// These offsets count, or are forgotten.
+    /// Apply these offset commits and deletions.
     Offsets { group: Rc<str>, changes: Vec<Change>, done: Option<Done> },
-    /// These offsets count if the producer's transaction is committed.
+    /// Store these offsets as pending until the producer's transaction commits.
     Pending { group: Rc<str>, producer: i64, changes: Vec<(Place, Committed)>, done: Done },
-    /// The transaction of a producer has ended.
+    /// Apply a transaction marker to the producer's pending offsets.
     Ended { producer: i64, committed: bool, done: Done },
-    /// The machine of a group is told.
+    /// Report the outcome to the group's state machine.
     Written { group: Rc<str>, write: u64 },
-    /// The group is gone, and these offsets with it.
+    /// Remove the group and these offsets.
     Removed { group: Rc<str>, places: Vec<Place>, done: Option<Done> },
 }
 
-/// What is known of a group: how far it has read, and who is in it.
+/// A group's committed offsets and membership.
 pub(crate) struct Group {
     pub(crate) offsets: Offsets,
     pub(crate) kind: Kind,
-    /// A record tells of its members, so one must take that back when it goes.
+    /// The log has a metadata record for the group, so deleting the group requires a tombstone.
     pub(crate) recorded: bool,
-    /// When its machine is woken.
+    /// The timer for the group's next deadline.
     timer: Timer,
-    /// How often it may commit, once it has.
+    /// The group's offset commit rate quota, created at the first commit.
     pub(crate) commits: Option<Quota>,
 }
 
-/// The protocol by which a group's members share their work.
+/// The type of a group, with its state machine.
 pub(crate) enum Kind {
-    /// The members decide among themselves.
+    /// The group leader, a client, computes the assignment.
     Classic(Box<Classic>),
-    /// The group decides for its members (KIP-848).
+    /// The group coordinator computes the assignment (KIP-848).
     Consumer(Box<Consumer>),
-    /// Each record goes to one of the members, whichever is free (KIP-932).
+    /// Members share partitions, and each record is delivered to any available member (KIP-932).
     Share(Box<ShareGroup>),
-    /// The group shares out the tasks of an application of Kafka Streams (KIP-1071).
+    /// The group coordinator assigns the tasks of a Kafka Streams application (KIP-1071).
     Streams(Box<Streams>),
 }
 
 impl Kind {
-    /// Whether nobody is in it, waits to be, or waits for the disk.
+    /// Whether the group has no members, no pending members and no writes in progress.
     pub(crate) fn is_idle(&self) -> bool {
         match self {
             Self::Classic(classic) => classic.is_idle(),
@@ -95,7 +96,7 @@ impl Kind {
 }
 
 impl Group {
-    /// A group that nobody has heard of.
+    /// Creates an empty classic group with no offsets.
     pub(crate) fn new(rules: &Rc<classic::Rules>, now: Now) -> Self {
         Self {
             offsets: Offsets::default(),
@@ -106,7 +107,8 @@ impl Group {
         }
     }
 
-    /// It commits; how long the answer has to wait, so that the group keeps to its quota.
+    /// Charges one offset commit to the group's quota. Returns how long the response must be
+    /// delayed.
     pub(crate) fn owe_commit(&mut self, per_second: u32, now: Nanos) -> Duration {
         if per_second == 0 {
             return Duration::ZERO;
@@ -117,7 +119,7 @@ impl Group {
     }
 }
 
-/// Who waits for an answer of a machine.
+/// The response channel of a pending request.
 enum Waiting {
     Join(OneSender<Joined>),
     Sync(OneSender<Synced>),
@@ -125,17 +127,17 @@ enum Waiting {
     Streams(OneSender<streams::Told>),
 }
 
-/// The groups of one partition, and the clients that wait for their answers.
+/// The groups of one partition, and their pending requests.
 pub(crate) struct GroupsOf {
     pub(crate) settings: Rc<Settings>,
     pub(crate) groups: RefCell<BTreeMap<Rc<str>, Group>>,
-    /// Producers with open transactions, and the groups that have offsets of them.
+    /// For each producer with an open transaction, the groups in which it has pending offsets.
     in_transaction: RefCell<BTreeMap<i64, BTreeSet<Rc<str>>>>,
     waiting: RefCell<Map<Asker, Waiting>>,
     next_asker: Cell<Asker>,
 }
 
-/// One partition of `__consumer_offsets` that is led here, with its groups.
+/// A `__consumer_offsets` partition that this shard leads, with its groups.
 pub(crate) type Home = engine::Home<GroupsOf>;
 
 impl GroupsOf {
@@ -197,7 +199,7 @@ impl Machine for GroupsOf {
         if let Some(group) = home.machine.groups.borrow_mut().get_mut(id) {
             group.timer = Timer::NONE;
         }
-        // A group that is gone meanwhile needs no waking.
+        // Ignore the timer if the group has been deleted.
         let woken = home.with_classic(shard, id, Classic::tick);
         let woken = woken.or_else(|_other| home.with_consumer(shard, id, Consumer::tick));
         let woken = woken.or_else(|_other| home.with_streams(shard, id, Streams::tick));
@@ -212,7 +214,7 @@ impl Machine for GroupsOf {
     }
 
     fn close(&self) {
-        // Clients whose sender is dropped are told to look for the group elsewhere.
+        // Dropping the senders fails the pending requests with `NotCoordinator`.
         self.waiting.borrow_mut().clear();
     }
 }
@@ -241,7 +243,8 @@ impl GroupsOf {
 }
 
 impl Home {
-    /// Writes down that a producer's transaction has ended. The offsets that it committed count then.
+    /// Writes a transaction marker. If it is a commit marker, the producer's pending offsets then
+    /// take effect.
     pub(crate) fn end_transaction(
         &self,
         shard: &Shard,
@@ -253,25 +256,25 @@ impl Home {
         answer
     }
 
-    /// Somebody who will wait for a join.
+    /// Registers a pending JoinGroup request.
     pub(crate) fn await_join(&self) -> (Asker, OneReceiver<Joined>) {
         let (sender, receiver) = oneshot();
         (self.add_asker(Waiting::Join(sender)), receiver)
     }
 
-    /// Somebody who will wait for a share.
+    /// Registers a pending SyncGroup request.
     pub(crate) fn await_sync(&self) -> (Asker, OneReceiver<Synced>) {
         let (sender, receiver) = oneshot();
         (self.add_asker(Waiting::Sync(sender)), receiver)
     }
 
-    /// Somebody who will wait for what follows from a heartbeat of a KIP-848 member.
+    /// Registers a pending ConsumerGroupHeartbeat or ShareGroupHeartbeat request.
     pub(crate) fn await_beat(&self) -> (Asker, OneReceiver<Told>) {
         let (sender, receiver) = oneshot();
         (self.add_asker(Waiting::Beat(sender)), receiver)
     }
 
-    /// The same for one of Kafka Streams.
+    /// Registers a pending StreamsGroupHeartbeat request.
     pub(crate) fn await_streams(&self) -> (Asker, OneReceiver<streams::Told>) {
         let (sender, receiver) = oneshot();
         (self.add_asker(Waiting::Streams(sender)), receiver)
@@ -284,10 +287,10 @@ impl Home {
         asker
     }
 
-    /// Has the machine of a classic group do something, and carries out what follows.
+    /// Runs `work` on a classic group and performs the resulting actions.
     ///
     /// # Errors
-    /// There is no such group, or it is of another kind.
+    /// `GroupIdNotFound` if the group does not exist or has another type.
     pub(crate) fn with_classic<T>(
         &self,
         shard: &Shard,
@@ -303,10 +306,10 @@ impl Home {
         Ok(given)
     }
 
-    /// The same for a group of KIP-848.
+    /// Runs `work` on a consumer group (KIP-848) and performs the resulting actions.
     ///
     /// # Errors
-    /// There is no such group, or it is of another kind.
+    /// `GroupIdNotFound` if the group does not exist or has another type.
     pub(crate) fn with_consumer<T>(
         &self,
         shard: &Shard,
@@ -323,10 +326,10 @@ impl Home {
         Ok(given)
     }
 
-    /// The same for a share group.
+    /// Runs `work` on a share group and performs the resulting actions.
     ///
     /// # Errors
-    /// There is no such group, or it is of another kind.
+    /// `GroupIdNotFound` if the group does not exist or has another type.
     pub(crate) fn with_share<T>(
         &self,
         shard: &Shard,
@@ -342,10 +345,10 @@ impl Home {
         Ok(given)
     }
 
-    /// The same for a group of Kafka Streams.
+    /// Runs `work` on a streams group and performs the resulting actions.
     ///
     /// # Errors
-    /// There is no such group, or it is of another kind.
+    /// `GroupIdNotFound` if the group does not exist or has another type.
     pub(crate) fn with_streams<T>(
         &self,
         shard: &Shard,
@@ -361,12 +364,12 @@ impl Home {
         Ok(given)
     }
 
-    /// Carries out what a group wants that decides for its members.
+    /// Performs the actions of a consumer, share or streams group.
     fn carry_out(&self, shard: &Shard, id: &Rc<str>, actions: Vec<consumer::Action>) {
         for action in actions {
             match action {
                 consumer::Action::Tell(asker, reply) => match (reply, self.take_asker(asker)) {
-                    // The caller is gone; drop the reply.
+                    // Sending fails only if the request was cancelled.
                     (Reply::Told(told), Some(Waiting::Beat(sender))) => drop(sender.send(told)),
                     (Reply::Joined(told), Some(Waiting::Join(sender))) => drop(sender.send(told)),
                     (Reply::Synced(told), Some(Waiting::Sync(sender))) => drop(sender.send(told)),
@@ -401,13 +404,13 @@ impl Home {
         }
     }
 
-    /// Whether there is a share group of this name.
+    /// Whether a share group with this ID exists.
     pub(crate) fn is_share(&self, id: &str) -> bool {
         let groups = self.machine.groups.borrow();
         groups.get(id).is_some_and(|group| matches!(group.kind, Kind::Share(_)))
     }
 
-    /// Whether there is a KIP-848 group of this name.
+    /// Whether a consumer group (KIP-848) with this ID exists.
     pub(crate) fn is_consumer(&self, id: &str) -> bool {
         let groups = self.machine.groups.borrow();
         groups.get(id).is_some_and(|group| matches!(group.kind, Kind::Consumer(_)))
@@ -427,13 +430,13 @@ impl Home {
         Ok((id, given))
     }
 
-    /// Carries out what a classic group wants.
+    /// Performs the actions of a classic group.
     pub(super) fn act(&self, shard: &Shard, id: &Rc<str>, actions: Vec<classic::Action>) {
         for action in actions {
             match action {
                 classic::Action::Joined(asker, answer) => {
                     if let Some(Waiting::Join(sender)) = self.take_asker(asker) {
-                        // The caller is gone; drop the reply.
+                        // Sending fails only if the request was cancelled.
                         drop(sender.send(answer));
                     }
                 }
@@ -465,12 +468,12 @@ impl Home {
         }
     }
 
-    /// Carries out what follows where nothing had to be written.
+    /// Runs a completion immediately, for an operation that had nothing to write.
     pub(crate) fn settle_at_once(&self, shard: &Shard, then: Then) {
         self.settle(shard, then, Ok(()));
     }
 
-    /// Carries out what follows from records that are on disk, or could not be written.
+    /// Runs the completion of a write that was committed or has failed.
     fn settle(&self, shard: &Shard, then: Then, outcome: Result<(), ErrorCode>) {
         match then {
             Then::Written { group, write } => {
@@ -479,7 +482,7 @@ impl Home {
                 {
                     group.recorded = true;
                 }
-                // A group that is gone meanwhile has nobody who waits.
+                // A group that has been deleted has no pending requests.
                 let told = self.with_classic(shard, &group, |classic, now, out| {
                     classic.written(now, write, outcome, out);
                 });
@@ -503,7 +506,7 @@ impl Home {
                 if outcome.is_ok() {
                     self.set_offsets(shard, &group, changes);
                 }
-                // The caller is gone; drop the reply.
+                // Sending fails only if the request was cancelled.
                 let _heard = done.map(|done| done.send(outcome));
             }
             Then::Pending { group, producer, changes, done } => {
@@ -513,21 +516,21 @@ impl Home {
                 if outcome.is_ok() {
                     self.machine.set_pending(producer, &group, changes, shard.now());
                 }
-                // The caller is gone; drop the reply.
+                // Sending fails only if the request was cancelled.
                 let _heard = done.send(outcome);
             }
             Then::Ended { producer, committed, done } => {
                 if outcome.is_ok() {
                     self.machine.end_pending(producer, committed);
                 }
-                // The caller is gone; drop the reply.
+                // Sending fails only if the request was cancelled.
                 let _heard = done.send(outcome);
             }
             Then::Removed { group, places, done } => {
                 if outcome.is_ok() {
                     self.forget(&group, &places);
                 }
-                // The caller is gone; drop the reply.
+                // Sending fails only if the request was cancelled.
                 let _heard = done.map(|done| done.send(outcome));
             }
         }

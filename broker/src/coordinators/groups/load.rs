@@ -1,4 +1,4 @@
-//! Reading a partition of `__consumer_offsets` back: the groups that live here, as their records tell.
+//! Rebuilds groups by replaying a partition of `__consumer_offsets`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,10 +15,10 @@ use super::streams::Streams;
 use super::{Group, classic};
 use crate::coordinators::engine::{Now, StoredRecord};
 
-/// The groups of a partition, by their ids.
+/// The groups of a partition, by group ID.
 pub(crate) type Groups = BTreeMap<Rc<str>, Group>;
 
-/// Every record was applied: what they come to.
+/// Finishes loading the groups after the last record has been applied.
 pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
     for group in groups.values_mut() {
         let is_known = match &mut group.kind {
@@ -36,13 +36,14 @@ pub(crate) fn finish(groups: &mut Groups, settings: &Settings, now: Now) {
         if is_known {
             group.recorded = true;
         } else {
-            // All that told of it was taken back.
+            // All of the group's metadata records were deleted by tombstones.
             group.kind = Kind::Classic(Box::new(Classic::new(Rc::clone(&settings.rules), now)));
         }
     }
 }
 
-/// Applies one record. One that cannot be read is passed over: it cannot keep the other groups from their work.
+/// Applies one record. A record that cannot be decoded is logged and skipped, so that other groups
+/// stay available.
 pub(crate) fn apply(
     groups: &mut Groups,
     StoredRecord { key, value, topic_id }: StoredRecord<'_>,
@@ -53,7 +54,7 @@ pub(crate) fn apply(
     let about = match GroupKey::decode(key) {
         Ok(about) => about,
         Err(error) => {
-            tracing::error!(%error, "the key of a group's record cannot be read");
+            tracing::error!(%error, "failed to decode group record key; record skipped");
             return;
         }
     };
@@ -78,7 +79,7 @@ pub(crate) fn apply(
                     group.recorded = false;
                     group.kind = Kind::Classic(Box::new(Classic::new(Rc::clone(rules), now)));
                 }
-                // It became a group of the other kind.
+                // The group was converted to another type.
                 None => {}
             }
         }),
@@ -125,19 +126,19 @@ pub(crate) fn apply(
                 (None, Kind::Classic(_) | Kind::Consumer(_) | Kind::Streams(_)) => Ok(()),
             }
         }
-        // Written by others only: what an expression finds is looked up anew. Groups of other kinds are not known to
-        // this build; their records stay in the log.
+        // Only Kafka writes the first two; this broker recomputes their content. Records of unknown
+        // group types are ignored and stay in the log.
         GroupKey::PartitionMetadata { .. }
         | GroupKey::RegularExpression { .. }
         | GroupKey::Unknown(_) => Ok(()),
     };
     if let Err(error) = outcome {
-        tracing::error!(?about, %error, "the value of a group's record cannot be read");
+        tracing::error!(?about, %error, "failed to decode group record value; record skipped");
     }
 }
 
-/// Reads an offset that was written in a transaction: the group, the partition, and how far it was read. Nothing else is
-/// written like that.
+/// Decodes a transactional record into its group ID, partition and offset. Offset commits are the
+/// only transactional records in this topic.
 pub(crate) fn read_pending(
     StoredRecord { key, value, topic_id }: StoredRecord<'_>,
 ) -> Option<(Rc<str>, Place, Committed)> {
@@ -150,11 +151,11 @@ pub(crate) fn read_pending(
     match read {
         Ok(Some(read)) => Some(read),
         Ok(None) => {
-            tracing::error!(?key, "a transaction has written a record that is not an offset");
+            tracing::error!(?key, "transactional record is not an offset commit; record skipped");
             None
         }
         Err(error) => {
-            tracing::error!(%error, "an offset that a transaction has written cannot be read");
+            tracing::error!(%error, "failed to decode transactional offset commit; record skipped");
             None
         }
     }
@@ -169,5 +170,5 @@ fn entry<'a>(
     if !groups.contains_key(id) {
         groups.insert(Rc::from(id), Group::new(rules, now));
     }
-    groups.get_mut(id).expect("it was put there just now")
+    groups.get_mut(id).expect("the group was just inserted")
 }

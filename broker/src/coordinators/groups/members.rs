@@ -1,4 +1,5 @@
-//! What members ask of their group: to join, to get their share, to stay, to leave.
+//! Routes classic-protocol requests (JoinGroup, SyncGroup, Heartbeat and LeaveGroup) to their
+//! group.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use crate::coordinators::engine::at_home;
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 
-/// So much of a client's name stands in the ids of its members.
+/// Maximum length of the client ID or instance ID prefix in a generated member ID.
 const PREFIX_BYTES_MAX: usize = 200;
 
-/// A client that wants to be a member, as it travels between shards.
+/// A JoinGroup request in a form that can be sent between shards.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinRequest {
     pub(crate) group: String,
@@ -35,7 +36,7 @@ pub(crate) struct JoinRequest {
     pub(crate) can_skip: bool,
 }
 
-/// A member that wants its share, as it travels between shards.
+/// A SyncGroup request in a form that can be sent between shards.
 #[derive(Debug, Clone)]
 pub(crate) struct SyncRequest {
     pub(crate) group: String,
@@ -47,7 +48,7 @@ pub(crate) struct SyncRequest {
     pub(crate) shares: Vec<(String, Bytes)>,
 }
 
-/// Joins a group; waits until its next generation begins.
+/// Joins a group and waits until its next generation starts.
 pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> Joined {
     let member_id = request.member_id.clone();
     let joined = match check_join(shard, &request) {
@@ -74,7 +75,7 @@ pub(crate) async fn join(shard: &Rc<Shard>, request: JoinRequest) -> Joined {
                         classic.join(now, asker, join, out);
                     })
                 };
-                // Nobody can have its id in a group that is not there.
+                // A member ID cannot be valid in a group that does not exist.
                 asked.map_err(|_none| ErrorCode::UnknownMemberId)?;
                 home.observe_size(&there, &group);
                 let joined = answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?;
@@ -110,7 +111,7 @@ fn check_join(shard: &Shard, request: &JoinRequest) -> Result<(), ErrorCode> {
 
 fn to_join(shard: &Shard, request: JoinRequest) -> Join {
     let name = request.instance_id.as_ref().unwrap_or(&request.client_id);
-    // An id must fit a record and every answer, whatever the client calls itself.
+    // The member ID must fit in records and responses, however long the client ID is.
     let prefix = &name[..name.floor_char_boundary(PREFIX_BYTES_MAX)];
     let (high, low) = (u128::from(shard.world.random()), u128::from(shard.world.random()));
     let unique = Builder::from_random_bytes((high << 64 | low).to_be_bytes()).into_uuid();
@@ -123,7 +124,7 @@ fn to_join(shard: &Shard, request: JoinRequest) -> Join {
         client_host: Rc::from(request.client_host),
         session_timeout,
         rebalance_timeout: match request.rebalance_ms {
-            // Version 0 has no such field.
+            // JoinGroup version 0 has no rebalance timeout.
             -1 => session_timeout,
             rebalance_ms => millis(rebalance_ms),
         },
@@ -142,7 +143,7 @@ fn millis(millis: i32) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// Gets a member's share; waits until the leader has brought it and it is on disk.
+/// Returns a member's assignment, waiting until the leader has sent it and it is committed.
 pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> Synced {
     if request.group.is_empty() {
         return Synced::refused(ErrorCode::InvalidGroupId);
@@ -174,7 +175,7 @@ pub(crate) async fn sync(shard: &Rc<Shard>, request: SyncRequest) -> Synced {
     synced.await.unwrap_or_else(Synced::refused)
 }
 
-/// A member says that it lives; gives what it is told.
+/// Handles a classic Heartbeat request and returns the response's error code.
 pub(crate) async fn heartbeat(
     shard: &Rc<Shard>,
     group: &str,
@@ -203,10 +204,10 @@ pub(crate) async fn heartbeat(
     told.await.unwrap_or_else(|code| code)
 }
 
-/// Members go, each by its id, its static name or both; gives what each is told.
+/// Removes members by member ID, instance ID or both. Returns an error code for each.
 ///
 /// # Errors
-/// The group cannot be asked.
+/// The group ID is empty, or the group coordinator is not available on this broker.
 pub(crate) async fn leave(
     shard: &Rc<Shard>,
     group: &str,
@@ -233,7 +234,7 @@ pub(crate) async fn leave(
                     consumer.send_away(now, leaving, out)
                 })
             });
-        // Nobody is in a group that is not there.
+        // A group that does not exist has no members.
         Ok(told.unwrap_or_else(|_none| vec![ErrorCode::UnknownMemberId; leaving.len()]))
     })
     .await

@@ -1,4 +1,4 @@
-//! How a group goes from one protocol to the other, with its members or without.
+//! Converts groups between the classic, consumer and streams protocols, with or without members.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ use super::streams::Streams;
 use crate::coordinators::engine::writer::Records;
 use crate::shard::Shard;
 
-/// Which ways groups may go while they have members (`group.consumer.migration.policy`).
+/// The directions in which a non-empty group may be converted (`group.consumer.migration.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Migration {
     upgrade: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Migration {
 }
 
 impl Migration {
-    /// What a setting says.
+    /// Parses the value of `group.consumer.migration.policy`.
     pub(crate) fn new(policy: &str) -> Self {
         Self {
             upgrade: matches!(policy, "bidirectional" | "upgrade"),
@@ -31,7 +31,7 @@ impl Migration {
     }
 }
 
-const FITS: &str = "ids that a record carried";
+const FITS: &str = "IDs that were stored before fit a record";
 
 const NO_UPGRADE: Refusal = Refusal {
     code: ErrorCode::GroupIdNotFound,
@@ -41,10 +41,12 @@ const NO_UPGRADE: Refusal = Refusal {
 const NO_CONSUMERS: Refusal =
     Refusal { code: ErrorCode::GroupIdNotFound, message: "The group is of another kind." };
 
-/// Makes sure that there is a KIP-848 group of this name. A classic one of consumers becomes one, with its members.
+/// Ensures that `id` is a consumer group (KIP-848), creating it or upgrading a classic group with
+/// its members.
 ///
 /// # Errors
-/// Its members are not consumers, are too many, or may not change over.
+/// The group has another type, is full, has members that are not consumers, or the migration policy
+/// forbids the upgrade.
 pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
     find_or_make(shard, home, id)?;
     let rules = Rc::clone(&home.machine.settings.consumer_rules);
@@ -73,7 +75,7 @@ pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), 
             let new = Consumer::of_classic(id, rules, moving, image.as_ref(), shard.now());
             let new = new.ok_or(NO_UPGRADE)?;
             classic.dissolve(&mut told);
-            tracing::info!(members, "a group goes over to the consumer protocol");
+            tracing::info!(members, "upgraded classic group to the consumer protocol");
             new
         };
         group.kind = Kind::Consumer(Box::new(new));
@@ -82,11 +84,11 @@ pub(super) fn make_consumer(shard: &Shard, home: &Home, id: &str) -> Result<(), 
     Ok(())
 }
 
-/// Makes sure that there is a group of Kafka Streams of this name. One of consumers becomes one if it has no members: so an
-/// application can change over from the classic protocol, and keeps how far it has read.
+/// Ensures that `id` is a streams group. An empty classic or consumer group is converted, so that
+/// an application keeps its committed offsets when it switches protocol.
 ///
 /// # Errors
-/// It has members of another kind.
+/// The group is a share group or has members of another protocol.
 pub(super) fn make_streams(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
     find_or_make(shard, home, id)?;
     let mut lines = Records::default();
@@ -118,20 +120,22 @@ pub(super) fn make_streams(shard: &Shard, home: &Home, id: &str) -> Result<(), R
     Ok(())
 }
 
-/// Takes back what is written of a group that has become one of another kind.
+/// Writes the tombstones for the old records of a group that has changed type.
 fn take_back(shard: &Shard, home: &Home, id: &str, lines: Records) {
     if !lines.is_empty() {
-        // If this is not written, neither is what follows; and what follows counts for more, being later.
+        // The outcome can be ignored: if this write fails so do later ones, and later records take
+        // precedence.
         let then = Then::Offsets { group: Rc::from(id), changes: Vec::new(), done: None };
         home.write(shard, lines, then);
     }
 }
 
-/// Makes sure that a group, if it is there, can take members of the classic protocol. One of KIP-848 or of Kafka Streams without
-/// members becomes a classic one; one of KIP-848 that has members takes those of the classic protocol in.
+/// Ensures that the group, if it exists, can accept classic members. An empty consumer or streams
+/// group is converted to a classic group; a non-empty consumer group accepts classic members as it
+/// is.
 ///
 /// # Errors
-/// It has members of Kafka Streams' protocol.
+/// The group is a streams group with members or with a write in progress.
 pub(super) fn make_classic(shard: &Shard, home: &Home, id: &str) -> Result<(), ErrorCode> {
     let mut lines = Records::default();
     {
@@ -144,7 +148,7 @@ pub(super) fn make_classic(shard: &Shard, home: &Home, id: &str) -> Result<(), E
             Kind::Streams(streams) if streams.is_idle() => {
                 streams.take_back(&mut lines).expect(FITS);
             }
-            // That the last member has gone is being written.
+            // The removal of the last member is still being written.
             Kind::Streams(streams) if streams.state() == "Empty" => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
@@ -160,7 +164,7 @@ pub(super) fn make_classic(shard: &Shard, home: &Home, id: &str) -> Result<(), E
     Ok(())
 }
 
-/// A KIP-848 group whose last member of the new protocol has gone becomes a classic one with those who are left.
+/// Downgrades a consumer group to a classic group once only classic members remain.
 pub(super) fn downgrade_if_due(shard: &Shard, home: &Home, id: &Rc<str>) {
     let mut lines = Records::default();
     let then = {
@@ -181,13 +185,13 @@ pub(super) fn downgrade_if_due(shard: &Shard, home: &Home, id: &Rc<str>) {
             into.extend_from_slice(&value);
             Ok(())
         };
-        consumer.take_all_back(&mut lines).expect("ids that a record carried");
-        lines.add(&GroupKey::Group { group: id }, Some(put)).expect("an id that a record carried");
+        consumer.take_all_back(&mut lines).expect("IDs that were stored before fit a record");
+        lines.add(&GroupKey::Group { group: id }, Some(put)).expect("a stored group ID fits a record");
         *kind = Kind::Classic(Box::new(classic));
-        tracing::info!(members, "a group goes back to the classic protocol");
+        tracing::info!(members, "downgraded consumer group to the classic protocol");
         Then::Written { group: Rc::clone(id), write }
     };
     home.write(shard, lines, then);
-    // A group that is gone meanwhile has nobody to call.
+    // A group that has been deleted needs no rebalance.
     let _gone = home.with_classic(shard, id, Classic::call_together);
 }

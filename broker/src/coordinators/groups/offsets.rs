@@ -1,6 +1,7 @@
-//! How far one group has read.
+//! The committed offsets of one group.
 //!
-//! An offset is here once its record is on disk, so nobody is ever told of one that a crash could take back.
+//! An offset is stored here only after its record is committed, so clients never see an offset that
+//! a crash could lose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,14 +16,14 @@ pub(crate) struct Committed {
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: Box<str>,
     pub(crate) commit_ms: i64,
-    /// When to forget it, if an old client said so.
+    /// The expiry time that an old client requested, in milliseconds since the Unix epoch.
     pub(crate) expire_ms: Option<i64>,
     /// The topic that had the name at the time of the commit. Older releases did not store it.
     pub(crate) topic_id: Option<TopicId>,
 }
 
-/// A committed offset and its place among all that were written for the group: of two for a partition the later one counts,
-/// as it does once the log is compacted.
+/// A transactional offset and its position among the group's offset records. Of two offsets for a
+/// partition, the later in the log wins, as it does under compaction.
 #[derive(Debug)]
 struct Written {
     order: u64,
@@ -30,7 +31,7 @@ struct Written {
 }
 
 impl Committed {
-    /// What a record says.
+    /// Converts from the record value.
     pub(crate) fn of(value: &OffsetCommitValue<'_>, topic_id: Option<TopicId>) -> Self {
         Self {
             offset: value.offset,
@@ -47,7 +48,7 @@ impl Committed {
         current.is_none_or(|current| self.topic_id.is_some_and(|id| id != current))
     }
 
-    /// What is written of it.
+    /// Converts to the record value.
     pub(crate) fn record(&self) -> OffsetCommitValue<'_> {
         OffsetCommitValue {
             offset: self.offset,
@@ -60,31 +61,31 @@ impl Committed {
     }
 }
 
-/// A partition by its topic's name.
+/// A topic name and a partition index.
 pub(crate) type Place = (Rc<str>, i32);
 
-/// The offsets of one group.
+/// The committed and pending offsets of one group.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     topics: BTreeMap<Rc<str>, BTreeMap<i32, Committed>>,
-    /// When each of them was written. Empty while there was no transaction.
+    /// The sequence number of each offset's last write. Tracked only while a transaction is open.
     orders: BTreeMap<Place, u64>,
-    /// What producers have written in transactions that are open.
+    /// The offsets written by open transactions, by producer ID.
     pending: BTreeMap<i64, BTreeMap<Place, Written>>,
-    /// The same of what is on its way to the disk: from the moment in which a member was believed nobody else may be told that
-    /// its offsets are stable.
+    /// Counts of transactional offsets that are still being written. Once such a commit has been
+    /// validated, the partition's offset must not be reported as stable.
     expected: BTreeMap<Place, u32>,
-    /// How much was written in all.
+    /// The number of offset records applied so far, used as a sequence number.
     written: u64,
 }
 
 impl Offsets {
-    /// Whether nothing was ever committed, or all of it is forgotten.
+    /// Whether the group has no committed, pending or in-flight offsets.
     pub(crate) fn is_empty(&self) -> bool {
         self.topics.is_empty() && self.pending.is_empty() && self.expected.is_empty()
     }
 
-    /// Notes an offset, or forgets it.
+    /// Sets a committed offset, or deletes it if `committed` is `None`.
     pub(crate) fn set(&mut self, topic: &str, partition: i32, committed: Option<Committed>) {
         self.written += 1;
         if !self.pending.is_empty() {
@@ -97,12 +98,12 @@ impl Offsets {
         self.put(topic, partition, committed);
     }
 
-    /// An offset of an open transaction is being written: [`Self::arrived`] follows.
+    /// Records that a transactional offset is being written. [`Self::end_write`] must follow.
     pub(crate) fn expect(&mut self, place: &Place) {
         *self.expected.entry(place.clone()).or_default() += 1;
     }
 
-    /// It is on disk, or could not be written.
+    /// Records that the write of a transactional offset has completed or failed.
     pub(crate) fn arrived(&mut self, place: &Place) {
         let Some(count) = self.expected.get_mut(place) else { return };
         *count -= 1;
@@ -111,14 +112,14 @@ impl Offsets {
         }
     }
 
-    /// Notes an offset that counts once the producer's transaction is committed.
+    /// Stores an offset that takes effect when the producer's transaction commits.
     pub(crate) fn set_pending(&mut self, producer: i64, place: Place, committed: Committed) {
         self.written += 1;
         let written = Written { order: self.written, committed };
         self.pending.entry(producer).or_default().insert(place, written);
     }
 
-    /// A producer's transaction has ended.
+    /// Applies or discards a producer's pending offsets when its transaction ends.
     pub(crate) fn end(&mut self, producer: i64, is_committed: bool) {
         let pending = self.pending.remove(&producer).unwrap_or_default();
         for (place, Written { order, committed }) in pending {
@@ -133,7 +134,7 @@ impl Offsets {
         }
     }
 
-    /// Whether an open transaction may still change how far a partition was read.
+    /// Whether an open transaction may still change the partition's offset.
     pub(crate) fn is_pending(&self, topic: &str, partition: i32) -> bool {
         self.pending_places().any(|(its_topic, index)| **its_topic == *topic && *index == partition)
     }
@@ -171,17 +172,17 @@ impl Offsets {
         }
     }
 
-    /// How far a partition was read.
+    /// Returns the committed offset of a partition.
     pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&Committed> {
         self.topics.get(topic)?.get(&partition)
     }
 
-    /// Every topic and its offsets.
+    /// Iterates over the committed offsets, grouped by topic.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&Rc<str>, &BTreeMap<i32, Committed>)> {
         self.topics.iter()
     }
 
-    /// Every partition that has an offset.
+    /// Iterates over all partitions that have a committed offset.
     pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &Committed)> {
         self.topics.iter().flat_map(|(topic, partitions)| {
             partitions.iter().map(move |(index, committed)| ((Rc::clone(topic), *index), committed))

@@ -1,4 +1,5 @@
-//! What members and tools ask about offsets: to remember them, to tell them, to forget them.
+//! Handles OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete on the shard that owns the
+//! group.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,7 +19,8 @@ use crate::coordinators::engine::writer::{Kind as Author, Records};
 use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 
-/// How far one topic was read: partition, offset, leader epoch and the client's text.
+/// The offsets to commit for one topic. Each entry is a partition index, offset, leader epoch and
+/// metadata string.
 #[derive(Debug, Clone)]
 pub(crate) struct TopicOffsets {
     pub(crate) topic: String,
@@ -26,39 +28,41 @@ pub(crate) struct TopicOffsets {
     pub(crate) partitions: Vec<(i32, i64, i32, String)>,
 }
 
-/// Offsets to remember, as they travel between shards. What is in it was checked.
+/// A validated offset commit request in a form that can be sent between shards.
 #[derive(Debug, Clone)]
 pub(crate) struct Commit {
     pub(crate) group: String,
     pub(crate) member_id: String,
     pub(crate) instance_id: Option<String>,
     pub(crate) generation: i32,
-    /// The client knows KIP-848 and its codes.
+    /// The request version supports member epochs and the error codes of KIP-848.
     pub(crate) knows_epochs: bool,
-    /// How long an old client wants them kept.
+    /// The retention time requested by an old client.
     pub(crate) retention_ms: Option<i64>,
-    /// They count only if this producer's transaction is committed.
+    /// If set, the offsets take effect only when this producer's transaction commits.
     pub(crate) transaction: Option<(ProducerId, ProducerEpoch)>,
     pub(crate) topics: Vec<TopicOffsets>,
 }
 
-/// However much a group is beyond its quota, it hears of its commit after so long.
+/// Maximum time by which the group's quota may delay a commit response.
 const THROTTLED_MAX: Duration = Duration::from_secs(10);
 
-/// Remembers offsets; they are on disk when this returns. Gives how long the answer was held back by the group's quota.
+/// Commits offsets, and returns once they are replicated. The result is the time for which the
+/// group's quota throttled the response.
 ///
 /// # Errors
-/// None of them is remembered.
+/// The member is not valid, the group coordinator is not available on this broker, or the write
+/// failed. No offset takes effect.
 pub(crate) async fn commit(shard: &Rc<Shard>, commit: Commit) -> Result<Duration, ErrorCode> {
     let group = commit.group.clone();
     at_home(shard, &group, move |there, home: Rc<Home>| {
-        // Here, not in the future: commits keep the order in which they came.
+        // Queue outside the future, so that commits are processed in arrival order.
         let queued = queue(&there, &home, commit);
         async move {
             let Some((done, held_back)) = queued? else { return Ok(Duration::ZERO) };
             done.await.map_err(|_closed| ErrorCode::NotCoordinator)??;
             if !held_back.is_zero() {
-                // A broker that stops holds nobody back; either way the answer is due.
+                // Throttling ends early if the broker stops.
                 let stop = there.world.stopping();
                 let _over = there.world.timeout(held_back, stop).await;
             }
@@ -136,8 +140,8 @@ fn queue(
     Ok(Some((answer, held_back.unwrap_or_default().min(THROTTLED_MAX))))
 }
 
-/// Whether offsets may be committed in a transaction. Who names no member is believed, whoever is in the group: clients
-/// before KIP-447 cannot say.
+/// Validates a transactional offset commit. A request without member information is accepted even
+/// if the group has members, because clients before KIP-447 cannot send it.
 fn check_transactional(shard: &Shard, home: &Home, commit: &Commit) -> Result<(), ErrorCode> {
     let names_member =
         commit.generation >= 0 || !commit.member_id.is_empty() || commit.instance_id.is_some();
@@ -145,9 +149,10 @@ fn check_transactional(shard: &Shard, home: &Home, commit: &Commit) -> Result<()
         return find_or_make(shard, home, &commit.group);
     }
     match check(shard, home, commit) {
-        // The shares are not handed out yet; what the member has read before is still its own.
+        // Assignments are not distributed yet, so the member still owns the partitions it has
+        // consumed.
         Err(ErrorCode::RebalanceInProgress) => Ok(()),
-        // Clients know no other code for that before version 6.
+        // Before version 6, clients do not understand `StaleMemberEpoch`.
         Err(ErrorCode::StaleMemberEpoch) if !commit.knows_epochs => {
             Err(ErrorCode::IllegalGeneration)
         }
@@ -155,7 +160,8 @@ fn check_transactional(shard: &Shard, home: &Home, commit: &Commit) -> Result<()
     }
 }
 
-/// Whether who commits is, or may pass for, a member of the group; one that nobody has heard of is made if that is so.
+/// Validates the committing client's membership. Creates the group if it does not exist and the
+/// client is a standalone consumer.
 fn check(shard: &Shard, home: &Home, commit: &Commit) -> Result<(), ErrorCode> {
     let id = commit.group.as_str();
     let claim = Claim { member_id: &commit.member_id, instance_id: commit.instance_id.as_deref() };
@@ -173,7 +179,8 @@ fn check(shard: &Shard, home: &Home, commit: &Commit) -> Result<(), ErrorCode> {
                     })
                 });
                 consumer.check_commit(&commit.member_id, generation, partitions)?;
-                // A member of the new protocol must know the codes of the new protocol.
+                // A consumer-protocol member must use a request version that supports member
+                // epochs.
                 let is_classic = consumer.is_classic(&commit.member_id);
                 let knows = commit.knows_epochs || is_transactional;
                 if generation >= 0 && !knows && !is_classic {
@@ -194,34 +201,34 @@ fn check(shard: &Shard, home: &Home, commit: &Commit) -> Result<(), ErrorCode> {
         });
     match known {
         Ok(allowed) => allowed,
-        // Whoever keeps offsets here without being a member needs no group before.
+        // A standalone consumer may commit offsets to a group that does not exist yet.
         Err(_none) if generation < 0 => find_or_make(shard, home, id),
         Err(none) if commit.knows_epochs => Err(none),
         Err(_none) => Err(ErrorCode::IllegalGeneration),
     }
 }
 
-/// What a client wants to know of one group: partitions by topic, or everything.
+/// An OffsetFetch request for one group. If `topics` is `None`, all offsets are returned.
 #[derive(Debug, Clone)]
 pub(crate) struct Fetch {
     pub(crate) group: String,
     pub(crate) topics: Option<Vec<(String, Vec<i32>)>>,
-    /// Who asks, if it says so, and its epoch.
+    /// The member ID and member epoch, if the request version has them.
     pub(crate) member: Option<(Option<String>, i32)>,
-    /// An offset that an open transaction may change is an error.
+    /// Return `UnstableOffsetCommit` for offsets that an open transaction may change.
     pub(crate) must_be_stable: bool,
 }
 
-/// A partition and its offset, if there is one and it may be told.
+/// A partition index with its committed offset, if any, or an error.
 pub(crate) type Found = (i32, Result<Option<Committed>, ErrorCode>);
 
-/// Offsets by topic.
+/// Fetched offsets, grouped by topic name.
 pub(crate) type Fetched = Vec<(String, Vec<Found>)>;
 
-/// Tells how far a group has read.
+/// Returns a group's committed offsets.
 ///
 /// # Errors
-/// The group cannot be asked.
+/// The member ID or epoch is not valid, or the group coordinator is not available on this broker.
 pub(crate) async fn fetch(shard: &Rc<Shard>, fetch: Fetch) -> Result<Fetched, ErrorCode> {
     let group = fetch.group.clone();
     at_home(shard, &group, move |there, home: Rc<Home>| async move {
@@ -274,10 +281,12 @@ pub(crate) async fn fetch(shard: &Rc<Shard>, fetch: Fetch) -> Result<Fetched, Er
     .await
 }
 
-/// Forgets how far a group has read some partitions; gives what is said of each topic, in order.
+/// Deletes a group's committed offsets for the given partitions. Returns an error code for each
+/// topic, in order.
 ///
 /// # Errors
-/// The group is not there, or cannot be asked, or its members would miss the offsets.
+/// The group does not exist, has members whose subscriptions are unknown, or its group coordinator
+/// is not available on this broker.
 pub(crate) async fn delete_offsets(
     shard: &Rc<Shard>,
     group: &str,
@@ -303,7 +312,7 @@ pub(crate) async fn delete_offsets(
                     {
                         (State::Empty, _) => false,
                         (_, Some(in_use)) => in_use,
-                        // What its members read is not known, so they may need everything.
+                        // The members' subscriptions are unknown, so any offset may be in use.
                         (_, None) => return Err(ErrorCode::NonEmptyGroup),
                     },
                 };

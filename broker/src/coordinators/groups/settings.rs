@@ -1,4 +1,4 @@
-//! The broker's settings about groups, read once.
+//! The group coordinator's configuration, read once at startup.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,44 +15,45 @@ use crate::config::BrokerConfig;
 ///
 /// Subscriptions to thousands of topics, as in MirrorMaker, must fit, and so must their record.
 pub(crate) const MEMBER_BYTES_MAX: usize = 512 * 1024;
-/// What a member's session may last at the least and at the most.
+/// The minimum and maximum allowed session timeout, in milliseconds.
 type Range = std::ops::RangeInclusive<i64>;
 
-/// What counts for every group.
+/// Configuration that applies to all groups.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) rules: Rc<Rules>,
-    /// The same for KIP-848 groups.
+    /// The configuration of consumer groups (KIP-848).
     pub(crate) consumer_rules: Rc<consumer::Rules>,
-    /// How long a member of Kafka Streams may be silent, if its group says nothing else.
+    /// The session timeout of streams group members, unless the group overrides it.
     pub(crate) streams_session: Duration,
-    /// Which way groups with members may go from one protocol to the other.
+    /// The protocol migrations that are allowed for non-empty groups.
     pub(crate) migration: Migration,
     pub(crate) session_ms: Range,
-    /// How long offsets are kept that nobody uses.
+    /// How long unused offsets are retained (`offsets.retention.minutes`).
     pub(crate) retention: Duration,
-    /// How often those are looked for.
+    /// The interval between checks for expired offsets.
     pub(crate) check_every: Duration,
-    /// The longest text that may go with an offset.
+    /// Maximum length of the metadata string of a committed offset.
     pub(crate) metadata_bytes_max: usize,
-    /// The partitions and replicas that `__consumer_offsets` is created with.
+    /// The partition count, replication factor and segment size with which `__consumer_offsets` is
+    /// created.
     pub(crate) topic_partitions: i32,
     pub(crate) topic_replicas: i16,
     pub(crate) topic_segment_bytes: i64,
-    /// How often one group may commit in a second; 0 is no limit.
+    /// Maximum offset commits per second for each group; 0 means unlimited.
     pub(crate) commits_per_second: u32,
 }
 
 impl Settings {
-    /// What the broker was started with.
+    /// Reads the settings from the broker's static configuration.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         let image = Image::new();
         let layers = Layers::new(&image, config.broker_id, &config.kafka_settings);
         let text = |name: &str| -> String {
-            let key = broker_key(name).expect("every name below stands in the table");
+            let key = broker_key(name).expect("a known broker setting");
             layers.broker_value(key).0.map(|value| value.trim().to_owned()).unwrap_or_default()
         };
-        // Values were checked before the broker started.
+        // The values were validated before the broker started.
         let number = |name: &str| -> i64 { text(name).parse().unwrap_or_default() };
         let unsigned = |name: &str| u64::try_from(number(name)).unwrap_or(0);
         let size = |name: &str| usize::try_from(number(name)).unwrap_or(usize::MAX);

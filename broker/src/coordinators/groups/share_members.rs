@@ -1,4 +1,4 @@
-//! What members of share groups ask, and what tools want to know of these groups.
+//! Routes ShareGroupHeartbeat requests and administrative requests to their share group.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +17,8 @@ use crate::coordinators::engine::at_home;
 use crate::coordinators::shares;
 use crate::shard::Shard;
 
-/// A heartbeat, as it travels between shards. What is `None` has not changed.
+/// A ShareGroupHeartbeat request in a form that can be sent between shards. Fields that are `None`
+/// are unchanged.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareHeartbeat {
     pub(crate) group: String,
@@ -29,11 +30,11 @@ pub(crate) struct ShareHeartbeat {
     pub(crate) names: Option<Vec<String>>,
 }
 
-/// A member joins, lives, tells what has changed, or goes.
+/// Handles a ShareGroupHeartbeat request on the shard that owns the group.
 pub(crate) async fn heartbeat(shard: &Rc<Shard>, request: ShareHeartbeat) -> Told {
     let group = request.group.clone();
     let told = at_home(shard, &group, move |there, home: Rc<Home>| {
-        // Here, not in the future: heartbeats keep the order in which they came.
+        // Submit outside the future, so that heartbeats are processed in arrival order.
         let asked = match initialize_added(&there, &home, &request.group) {
             None => Ok(ask(&there, &home, request)),
             Some(initialized) => Err((initialized, request)),
@@ -100,7 +101,7 @@ fn ask(shard: &Shard, home: &Home, request: ShareHeartbeat) -> Result<OneReceive
     Ok(answer)
 }
 
-/// Makes sure that there is a share group of this name. What a group is it stays for ever.
+/// Ensures that `id` is a share group. An existing group of another type is never converted.
 fn make_share(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
     find_or_make(shard, home, id)?;
     let mut groups = home.machine.groups.borrow_mut();
@@ -109,7 +110,7 @@ fn make_share(shard: &Shard, home: &Home, id: &str) -> Result<(), Refusal> {
     };
     match kind {
         Kind::Share(_) => Ok(()),
-        // Nothing but a name so far.
+        // The group is only a placeholder, with no members, offsets or records.
         Kind::Classic(classic) if classic.is_idle() && offsets.is_empty() && !*recorded => {
             *kind = Kind::Share(Box::new(ShareGroup::new(Rc::from(id))));
             Ok(())
@@ -127,7 +128,7 @@ fn to_beat(shard: &Shard, request: ShareHeartbeat) -> ShareBeat {
     let layers = Layers::new(image, config.broker_id, &config.kafka_settings);
     let own = image.configs(&Resource::Group(request.group));
     let millis = |name: &str| {
-        let key = group_key(name).expect("both names stand in the table");
+        let key = group_key(name).expect("a known group setting");
         let value = layers.group_value(own, key).0;
         Duration::from_millis(value.trim().parse().unwrap_or(5_000))
     };
@@ -144,22 +145,23 @@ fn to_beat(shard: &Shard, request: ShareHeartbeat) -> ShareBeat {
     }
 }
 
-/// A share group from near.
+/// A share group as reported by ShareGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DescribedShare {
     pub(crate) state: &'static str,
     pub(crate) epoch: i32,
     pub(crate) members: Vec<SharePerson>,
-    /// The partitions of which it has read.
+    /// All partitions of the topics that the group has consumed.
     pub(crate) places: Vec<TopicPartition>,
     /// Those of them, in ascending order, that start at offset 0 and may have no state yet.
     pub(crate) added: Vec<TopicPartition>,
 }
 
-/// One share group's state and members.
+/// Describes the state and members of a share group.
 ///
 /// # Errors
-/// It is not there, is of another kind, or cannot be asked.
+/// The group does not exist or has another type, or its group coordinator is not available on this
+/// broker.
 pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<DescribedShare, ErrorCode> {
     let id = group.to_owned();
     at_home(shard, group, move |there, home: Rc<Home>| async move {
@@ -178,11 +180,11 @@ pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Described
     .await
 }
 
-/// Notes that a share group has read of a topic, or has forgotten it; that is written when this returns. A group that is not
-/// there is made if there is something to note.
+/// Adds (`Some`) or removes (`None`) initialized topics of a share group, and returns once the
+/// change is committed. Adding a topic creates the group if necessary.
 ///
 /// # Errors
-/// The group has members, is of another kind, or cannot be asked.
+/// The group has members or another type, or its group coordinator is not available on this broker.
 pub(crate) async fn note_topics(
     shard: &Rc<Shard>,
     group: &str,

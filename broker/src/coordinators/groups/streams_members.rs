@@ -1,4 +1,4 @@
-//! What members of Kafka Streams ask, and what tools want to know of their groups.
+//! Routes StreamsGroupHeartbeat and StreamsGroupDescribe requests to their group.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use super::streams::{Beat, Described, Rules, Told};
 use crate::coordinators::engine::at_home;
 use crate::shard::{Shard, settings};
 
-/// So many members a group may have, whatever the setting says: its default is no bound at all.
+/// Hard limit on the number of members, because `group.streams.max.size` is unlimited by default.
 const SIZE_MAX: usize = 10_000;
 
-/// A member joins, lives, tells what has changed, or goes.
+/// Handles a StreamsGroupHeartbeat request on the shard that owns the group.
 pub(crate) async fn heartbeat(shard: &Rc<Shard>, group: &str, beat: Beat) -> Told {
     let id = group.to_owned();
     let told = at_home(shard, group, move |there, home: Rc<Home>| {
-        // Here, not in the future: heartbeats keep the order in which they came.
+        // Submit outside the future, so that heartbeats are processed in arrival order.
         let asked = ask(&there, &home, &id, beat);
         async move {
             match asked {
@@ -45,21 +45,22 @@ fn ask(shard: &Shard, home: &Home, id: &str, beat: Beat) -> Result<OneReceiver<T
         streams.heartbeat(now, asker, beat, (rules, image.as_ref()), out);
     });
     asked.map_err(|code| Refusal {
-        // The group was forgotten while its member could not be heard. From this answer it joins again, from others it dies.
+        // The group was deleted while the member was disconnected. Kafka Streams rejoins on
+        // `UnknownMemberId`, but treats other errors as fatal.
         code: if lives { ErrorCode::UnknownMemberId } else { code },
         message: "There is no such streams group.",
     })?;
     Ok(answer)
 }
 
-/// What was set for the group, or else for the broker.
+/// Returns the group's configuration: its overrides, or else the broker's defaults.
 fn rules(shard: &Shard, group: &str) -> Rules {
     let image = shard.view.image();
     let layers = settings::layers(shard, &image);
     let own = image.configs(&Resource::Group(group.to_owned()));
     let number = |name: &str| -> u64 {
-        let key = group_key(name).expect("every name below stands in the table");
-        // Values were checked when they were set.
+        let key = group_key(name).expect("a known group setting");
+        // The values were validated when they were set.
         layers.group_value(own, key).0.trim().parse().unwrap_or_default()
     };
     let millis = |name: &str| Duration::from_millis(number(name));
@@ -72,10 +73,11 @@ fn rules(shard: &Shard, group: &str) -> Rules {
     }
 }
 
-/// One group's state and members.
+/// Describes the state and members of a streams group.
 ///
 /// # Errors
-/// It is not there, is of another kind, or cannot be asked.
+/// The group does not exist or has another type, or its group coordinator is not available on this
+/// broker.
 pub(crate) async fn describe(shard: &Rc<Shard>, group: &str) -> Result<Described, ErrorCode> {
     let id = group.to_owned();
     at_home(shard, group, move |_there, home: Rc<Home>| async move {

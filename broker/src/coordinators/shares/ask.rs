@@ -1,4 +1,4 @@
-//! What members ask of their sessions, and what they say of their records.
+//! Routes share session updates and acknowledgements to the shards that handle them.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use super::window::Wrong;
 use crate::shard::limits::{self, Limit};
 use crate::shard::{Gone, Shard};
 
-/// What a member says of records of one partition.
+/// A member's acknowledgements for one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct Acks {
     pub(crate) partition: TopicPartition,
     pub(crate) batches: Vec<AcknowledgementBatch>,
 }
 
-/// Takes the next request of a session.
+/// Applies the next request of a share session, on the shard that stores the session.
 ///
 /// # Errors
-/// See [`super::sessions::Sessions::turn`].
+/// See [`super::sessions::Sessions::advance`].
 pub(crate) async fn turn(
     shard: &Rc<Shard>,
     who: &Who,
@@ -43,23 +43,25 @@ pub(crate) async fn turn(
     turn.await.map_err(Gone::code)?
 }
 
-/// The connection is gone over which a session was begun: the member's records are given back.
+/// Closes a session whose connection was lost, and releases the member's acquired records.
 pub(crate) async fn lose(shard: &Rc<Shard>, who: Who, number: u64) {
     let (home, lost) = (home_of(shard, &who.member), who.clone());
     let left = shard.on(home, move |there: Rc<Shard>| {
         let left = there.shares.sessions.borrow_mut().lose(&lost, number);
         async move { left }
     });
-    // A shard that is gone holds nothing back.
+    // A shard that has stopped holds no records to release.
     leave(shard, &who, left.await.unwrap_or_default()).await;
 }
 
-/// A session is over: what the member has in these partitions is given back. That need not be written when this returns.
+/// Releases the member's acquired records in `partitions` after its session has ended. Does not
+/// wait for the state to be written.
 pub(crate) async fn leave(shard: &Rc<Shard>, who: &Who, partitions: Vec<TopicPartition>) {
     for id in partitions {
         let Some(home) = shard.view.home(id) else { continue };
         let who = who.clone();
-        // In the future, not before it: the member's last acknowledgements are in a task that may not have begun yet.
+        // Run inside the future: the member's last acknowledgements are in a task that may not have
+        // started yet.
         let left = shard.on(home, move |there: Rc<Shard>| async move {
             let known = there.shares.known(&Key { group: who.group, partition: id });
             if let Some(share) = known {
@@ -67,15 +69,16 @@ pub(crate) async fn leave(shard: &Rc<Shard>, who: &Who, partitions: Vec<TopicPar
                 there.shares.tidy(&share);
             }
         });
-        // A shard that is gone holds nothing back.
+        // A shard that has stopped holds no records to release.
         let _gone = left.await;
     }
 }
 
-/// A partition, and what became of acknowledgements for it.
+/// A partition and the result of its acknowledgements.
 pub(crate) type Outcome = (TopicPartition, Result<(), Wrong>);
 
-/// Takes acknowledgements in: those of this shard count when this returns. All are written when the future ends.
+/// Applies acknowledgements. Those for partitions on this shard take effect before this function
+/// returns; the future completes once all are persisted.
 pub(crate) fn acknowledge(
     shard: &Rc<Shard>,
     who: &Who,
@@ -91,7 +94,7 @@ pub(crate) fn acknowledge(
             });
             taken.await.map_err(Gone::code)?
         });
-        // All of them are begun before any is waited for. Who awaits one polls again with a waker of its own.
+        // Start all partitions before awaiting any. A later await polls again with a real waker.
         let at_once = taken.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         (partition, at_once, taken)
     };
@@ -123,7 +126,7 @@ async fn take_in(
         Ok(share.until_written().await?)
     };
     let taken = taken.await;
-    // It may have been opened for this request alone.
+    // The share-partition may have been opened only for this request.
     shard.shares.tidy(&share);
     taken
 }

@@ -1,13 +1,17 @@
-//! Records that a share group has given up go to a topic of their own, if the group names one.
+//! Copies rejected and undeliverable records to the share group's dead-letter queue (DLQ), if the
+//! group has one.
 //!
-//! That they are given up is written first, then they are copied, then that is written, too: a crash in between copies again.
-//! The queue must exist, allow it, and begin with the broker's prefix, as in Kafka; if the broker may, it makes one that does not
-//! exist. Unlike there,
+//! The `Archiving` state is persisted first, then the records are copied, then the `Archived` state
+//! is persisted. A crash in between causes a duplicate copy. As in Kafka, the DLQ topic must exist,
+//! have DLQ use enabled, and start with the broker's prefix; the broker creates a missing topic if
+//! configured to. Unlike in Kafka:
 //!
-//! * a queue that cannot be written to holds up nobody else of the group, unless thousands of letters wait in its first half minute;
-//! * a queue has room for the headers that are added; a record that is too large all the same is compressed, or at last arrives
-//!   without its value, and takes no other along;
-//! * a record's own headers are kept, and with them where it came from first if it is given up again.
+//! * an unavailable DLQ does not block the group, unless thousands of records accumulate in the
+//!   first 30 seconds of the outage;
+//! * a DLQ allows extra space for the added headers. A record that is still too large is compressed
+//!   or, as a last resort, written without its value, and does not affect other records;
+//! * a record's own headers are kept, including those that name its origin if it is dead-lettered
+//!   again.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -34,38 +38,39 @@ use crate::shard::Shard;
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
-/// The first pause before a queue that cannot be written to is tried again; each is twice as long as the one before.
+/// The initial backoff before retrying a failed DLQ write. It doubles with each retry.
 const AGAIN: Duration = Duration::from_millis(100);
 const AGAIN_MAX: Duration = Duration::from_secs(5);
-/// The longest pause after a batch that the queue has taken but not confirmed: each try leaves another copy there.
+/// The maximum backoff after a write whose outcome is unknown, because each retry may add another
+/// duplicate.
 const AGAIN_IN_DOUBT_MAX: Duration = Duration::from_secs(60);
-/// So often it is tried before any letter is given up: for about half a minute, as in Kafka.
+/// Attempts before any DLQ record may be dropped. They take about 30 seconds, as in Kafka.
 const TRIES_MAX: u32 = 10;
-/// Letters of one batch, and the bytes of records after which no more are added.
+/// The maximum number of records in one DLQ batch, and the size at which a batch is full.
 const LETTERS_MAX: i64 = 500;
 const BATCH_BYTES: usize = 256 * 1024;
 
 const REJECTED: &str = "Offset rejected by client.";
 const EXCEEDED: &str = "Offset delivery count exceeded the threshold.";
 
-/// What a group wants done with records that it gives up.
+/// A share group's dead-letter queue configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DeadLetters {
-    /// The topic they go to.
+    /// The name of the DLQ topic.
     pub(crate) topic: Arc<str>,
-    /// With key and value; else only what became of them is written.
+    /// Whether to copy each record's key and value. Otherwise only the error headers are written.
     pub(crate) copies: bool,
 }
 
-/// Whether queues are made by those who need them.
+/// The broker setting that enables automatic creation of DLQ topics.
 const MAKES_QUEUES: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
-/// Why there is no queue.
+/// Why a DLQ topic cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NoQueue {
-    /// There is no such topic, and one may be made.
+    /// The topic does not exist, and the broker may create it.
     Missing,
-    /// As a human is told.
+    /// The topic is not a valid DLQ, with a human-readable reason.
     Unfit(String),
 }
 
@@ -75,7 +80,7 @@ impl From<&str> for NoQueue {
     }
 }
 
-/// The partition of the queue for what comes from `source`, and who leads it; or why there is none.
+/// Returns the DLQ partition for records from `source`, and its leader.
 fn queue(
     shard: &Shard,
     image: &Image,
@@ -92,18 +97,18 @@ fn queue(
         let why = format!("it does not exist, and {MAKES_QUEUES} is not true");
         return Err(if layers.flag(MAKES_QUEUES) { NoQueue::Missing } else { NoQueue::Unfit(why) });
     };
-    let key = topic_key("errors.deadletterqueue.group.enable").ok_or("it cannot allow it")?;
+    let key = topic_key("errors.deadletterqueue.group.enable").ok_or("the DLQ topic setting is unknown")?;
     if !layers.topic_value(Some(&topic.configs), key).0.trim().eq_ignore_ascii_case("true") {
         return Err(NoQueue::Unfit(format!("its {} is not true", key.name)));
     }
-    // So the order of each source partition is kept.
+    // A fixed mapping preserves the order of each source partition.
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let index = PartitionIndex::new(source.index.get() % count).ok_or("it has no partitions")?;
     let leader = topic.partition(index).and_then(|placed| placed.leader);
     Ok((TopicPartition { topic: topic.id, index }, leader))
 }
 
-/// Makes a queue, with as many partitions and replicas as any new topic.
+/// Creates a DLQ topic with the default partition count and replication factor.
 async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
     let configs =
         [("errors.deadletterqueue.group.enable", "true"), ("message.timestamp.type", "CreateTime")];
@@ -117,25 +122,26 @@ async fn make_queue(shard: &Rc<Shard>, name: &str) -> Result<(), Refusal> {
     };
     match topics::create(shard, vec![new], Mode::Apply).await.pop() {
         Some(Ok(_)) => {
-            tracing::info!(queue = name, "a topic for dead letters is made");
+            tracing::info!(queue = name, "created dead-letter queue topic");
             Ok(())
         }
-        // Somebody else was faster.
+        // The topic was created concurrently.
         Some(Err(refusal)) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
         Some(Err(refusal)) => Err(refusal),
         None => Err(Refusal { code: ErrorCode::UnknownServerError, message: String::new() }),
     }
 }
 
-/// Copies what the group has given up, until nothing of that is left.
+/// Copies records in the `Archiving` state to the DLQ until none are left.
 pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
-    // It must be known for sure that they are given up.
+    // The `Archiving` state must be persisted before the records are copied.
     while share.until_written().await.is_ok() && !shard.is_stopping() {
         if share.partition.has_resigned() {
             return;
         }
         if !share.goes_on() {
-            // The broker is cut off. When that is over, nothing else would have it begin anew.
+            // The broker is isolated. Keep polling, because nothing else restarts archiving when it
+            // recovers.
             let _either_way = shard.world.timeout(AGAIN, shard.until_stopping()).await;
             continue;
         }
@@ -152,14 +158,16 @@ pub(super) async fn archive(shard: &Rc<Shard>, share: &Rc<SharePartition>) {
     }
 }
 
-/// Letters were neither sent nor given up: they are for whoever leads the partition next, or for the queue that the group names now.
+/// The records were neither written nor dropped. They are left for the next partition leader, or
+/// for the group's new DLQ topic.
 struct LeftOver;
 
 fn is_in_charge(shard: &Shard, share: &SharePartition) -> bool {
     share.goes_on() && !shard.is_stopping()
 }
 
-/// Copies some of the records that were given up, from `first` on, or says why that cannot be. Takes them from `dead` and gives them.
+/// Copies the next records of `dead`, starting at offset `first`, to the DLQ. Removes them from
+/// `dead` and returns them.
 async fn copy(
     shard: &Rc<Shard>,
     share: &SharePartition,
@@ -170,7 +178,7 @@ async fn copy(
         return Ok(dead.drain(..).collect());
     };
     let source = if wanted.copies { source(shard, share, first).await } else { None };
-    // What cannot be read here any more is not gone.
+    // A read that failed because leadership was lost does not mean that the records were deleted.
     if !is_in_charge(shard, share) {
         return Err(LeftOver);
     }
@@ -178,7 +186,8 @@ async fn copy(
     let last = match &source {
         Some(source) => source.last.max(first),
         None if !wanted.copies => i64::MAX,
-        // Behind what retention has taken, or what cannot be read, there may be records again.
+        // Limit the range: readable records may follow those that were deleted by retention or
+        // cannot be read.
         None if first < log_start => log_start - 1,
         None => dead.front().map_or(first, |it| it.last),
     };
@@ -189,7 +198,8 @@ async fn copy(
         for offset in dead.first..=dead.last {
             while records.next_if(|it| it.offset < offset).is_some() {}
             let record = records.next_if(|it| it.offset == offset);
-            // Compaction leaves gaps among what nobody came to. What a member has rejected was a record.
+            // Skip compaction gaps among undelivered offsets. An offset that a member rejected did
+            // hold a record.
             if record.is_some() || source.is_none() || dead.is_rejected(limit) {
                 letters.push(Letter { offset, dead, record });
             }
@@ -203,7 +213,7 @@ async fn copy(
     Ok(taken)
 }
 
-/// Takes what lies at the front, up to the offset `last`, and no more than go into one batch of letters.
+/// Removes offsets up to `last` from the front of `dead`, at most as many as fit in one DLQ batch.
 fn take(dead: &mut VecDeque<Dead>, last: i64) -> Vec<Dead> {
     let (mut taken, mut room) = (Vec::new(), LETTERS_MAX);
     while let Some(front) = dead.front_mut().filter(|it| it.first <= last && room > 0) {
@@ -216,7 +226,8 @@ fn take(dead: &mut VecDeque<Dead>, last: i64) -> Vec<Dead> {
     taken
 }
 
-/// Writes a batch to the queue, patiently. With an error code it is given up.
+/// Writes a batch to the DLQ, retrying with backoff. An inner error means that the write was
+/// abandoned.
 async fn deliver(
     shard: &Rc<Shard>,
     share: &SharePartition,
@@ -235,24 +246,25 @@ async fn deliver(
         let written = match asked.clone() {
             Ok((queue, leader)) => append_own(shard, queue, leader, batch.clone()).await,
             Err(NoQueue::Missing) => match make_queue(shard, name).await {
-                // It is known here at once, or in a moment.
+                // The new topic appears in the local metadata shortly, so retry.
                 Ok(()) => Err(ErrorCode::LeaderNotAvailable),
                 Err(refusal) => {
-                    tracing::error!(queue = ?name, refusal = refusal.to_string(), "no topic can be made for dead letters");
+                    tracing::error!(queue = ?name, refusal = refusal.to_string(), "failed to create dead-letter queue topic");
                     Err(refusal.code)
                 }
             },
             Err(NoQueue::Unfit(why)) => {
-                tracing::error!(group = ?share.key.group, queue = ?name, why, "there is no such dead-letter queue");
+                tracing::error!(group = ?share.key.group, queue = ?name, why, "dead-letter queue topic is missing or invalid");
                 return Ok(Err(ErrorCode::InvalidTopicException));
             }
         };
         let is_away = written.is_err_and(ErrorCode::retriable);
         let is_overdue = is_away && (tries >= TRIES_MAX || share.queue_is_away.get());
         if !share.queue_is_away.replace(is_overdue) && is_overdue {
-            tracing::warn!(group = ?share.key.group, queue = ?name, "the dead-letter queue cannot be written to; letters wait while there is room");
+            tracing::warn!(group = ?share.key.group, queue = ?name, "dead-letter queue is unavailable; records stay pending up to the backlog limit");
         }
-        // Letters wait as long as there is room for them. When there is none, and patience has not helped, the group comes first.
+        // Records stay pending while the backlog has capacity. Once it is full and the retries are
+        // exhausted, drop them so that the group can make progress.
         let is_urgent = |window: &Window| is_overdue && window.is_crowded();
         if written.is_err() && is_for_others() {
             break;
@@ -277,7 +289,7 @@ async fn deliver(
     Err(LeftOver)
 }
 
-/// The batch that has an offset; `None` if it is gone or cannot be read.
+/// Reads the batch that contains `offset`. Returns `None` if it was deleted or cannot be read.
 async fn source(shard: &Shard, share: &SharePartition, offset: i64) -> Option<Unpacked<'static>> {
     for _ in 0..TRIES_MAX {
         let found = share.partition.visible(false).read(shard, offset, 1, true).await;
@@ -289,16 +301,17 @@ async fn source(shard: &Shard, share: &SharePartition, offset: i64) -> Option<Un
     None
 }
 
-/// An offset that was given up.
+/// A record to be written to the DLQ.
 struct Letter<'a> {
     offset: i64,
-    /// Why, and after how many deliveries.
+    /// The reason and the delivery count.
     dead: &'a Dead,
-    /// If it is to be copied, and still there.
+    /// The source record, if it is to be copied and still exists.
     record: Option<Record<'a>>,
 }
 
-/// How letters are written; each way is for those that are too large for the one before.
+/// How DLQ records are encoded. Each variant is the fallback for records that are too large for the
+/// previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     Plain,
@@ -310,7 +323,7 @@ impl Form {
     const ALL: [Self; 3] = [Self::Plain, Self::Compressed, Self::WithoutValue];
 }
 
-/// Sends letters.
+/// Writes the records of one share-partition to its DLQ.
 struct Post<'a> {
     shard: &'a Rc<Shard>,
     share: &'a SharePartition,
@@ -318,7 +331,7 @@ struct Post<'a> {
 }
 
 impl Post<'_> {
-    /// Sends each in the first of `forms` in which it is small enough.
+    /// Writes each record in the first of `encodings` in which it fits.
     async fn send_all(&self, mut letters: &[Letter<'_>], forms: &[Form]) -> Result<(), LeftOver> {
         while !letters.is_empty() {
             let mut bytes = 0;
@@ -343,7 +356,8 @@ impl Post<'_> {
         Ok(())
     }
 
-    /// False if they are too large, and can be sent one by one or in a smaller form.
+    /// Writes `entries` as one batch. Returns `false` if the batch is too large and can be split or
+    /// encoded smaller.
     async fn send(&self, letters: &[Letter<'_>], form: Form) -> Result<bool, LeftOver> {
         let Self { shard, share, queue, .. } = *self;
         let sent = match self.batch(letters, form) {
@@ -359,19 +373,19 @@ impl Post<'_> {
                 return Ok(false);
             }
             Ok(()) if form == Form::WithoutValue => {
-                tracing::warn!(?group, %partition, offset, queue, "a dead letter lacks its value: it is beyond the queue's max.message.bytes, or cannot be read any more");
+                tracing::warn!(?group, %partition, offset, queue, "dead-letter record written without its value: it exceeds the queue's max.message.bytes or is no longer readable");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
             Ok(()) => shard.metrics.add(Count::ShareDeadLetters, count),
             Err(code) => {
-                tracing::error!(?group, %partition, offset, count, queue, %code, "records are given up without a copy");
+                tracing::error!(?group, %partition, offset, count, queue, %code, "dead-letter write failed; records archived without a DLQ copy");
                 shard.metrics.add(Count::ShareDeadLettersFailed, count);
             }
         }
         Ok(true)
     }
 
-    /// `None` if no batch can be so large.
+    /// Builds the DLQ batch. Returns `None` if it exceeds the maximum batch size.
     fn batch(&self, letters: &[Letter<'_>], form: Form) -> Option<Bytes> {
         let (image, key) = (self.shard.view.image(), &self.share.key);
         let topic = image.topic(key.partition.topic).map_or("", |it| &it.name);

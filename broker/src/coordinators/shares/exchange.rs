@@ -1,8 +1,9 @@
-//! One ShareFetch: acknowledgements in, records out.
+//! Handles one ShareFetch request: applies its acknowledgements, then acquires records.
 //!
-//! A member that has caught up spends its time waiting, and what counts is the way from a new record to its socket. If all that it
-//! reads is on one other shard, the whole request goes there and comes back once, with the records. Else it would be told of
-//! them, ask for them and get them: three times a thread is woken, which on a busy machine is where the time goes.
+//! A member that has caught up spends most of its time waiting, so the latency from a new record to
+//! its socket matters most. If all its partitions are on one other shard, the whole request is
+//! forwarded there and returns once, with the records. Otherwise the notification, the request and
+//! the records would each wake a thread, and on a busy machine those wake-ups dominate the latency.
 
 use std::future::pending;
 use std::pin::pin;
@@ -23,22 +24,23 @@ use crate::partitions::read::away::Away;
 use crate::partitions::read::patience::Patience;
 use crate::shard::Shard;
 
-/// The most that a request which went to another shard brings: memory for it is only taken when it is back.
+/// Maximum response size of a request forwarded to another shard, because its fetch memory is
+/// acquired only after it returns.
 const AWAY_BYTES_MAX: usize = 64 * 1024;
 /// A write of share state that takes longer is treated as an outage of the share coordinator.
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 
-/// What a member is answered.
+/// The result of a ShareFetch request.
 pub(crate) struct Exchanged {
-    /// What became of its acknowledgements; they are written.
+    /// The outcome of each partition's acknowledgements, which have been persisted.
     pub(crate) acks: Vec<Outcome>,
-    /// What it gets of each partition, in order.
+    /// The acquired records of each partition, in request order.
     pub(crate) parts: Vec<Part>,
-    /// The memory that these take.
+    /// The fetch memory permit that covers `parts`.
     pub(crate) loan: Option<Permit>,
 }
 
-/// Takes acknowledgements in, and gets records as [`fetch`] does.
+/// Applies acknowledgements, then acquires records as [`fetch`] does.
 pub(crate) async fn exchange(
     shard: &Rc<Shard>,
     acks: Vec<Acks>,
@@ -57,7 +59,8 @@ pub(crate) async fn exchange(
                 && brought.parts.iter().any(is_too_large)
                 && !client.has_left()
             {
-                // It has entered there. Its session may have ended since, and it must not enter again.
+                // The member is already registered on that shard. Its session may have ended since,
+                // so it must not register again.
                 let asker = Asker { client, owed: &Rc::default(), was_reader: true };
                 let (parts, loan) = fetch(shard, &demand, partitions, asker).await;
                 Exchanged { acks: brought.acks, parts, loan }
@@ -72,7 +75,7 @@ pub(crate) async fn exchange(
     exchanged
 }
 
-/// The shard that owns all of them, if one does.
+/// Returns the shard that owns all of `partitions`, if there is one.
 fn only_home(shard: &Shard, partitions: &[TopicPartition]) -> Option<ShardId> {
     let home = shard.view.home(*partitions.first()?)?;
     partitions[1..].iter().all(|id| shard.view.home(*id) == Some(home)).then_some(home)
@@ -113,7 +116,8 @@ async fn here(
     makes_room |= !urgent.is_empty() && shard.reads.waiting_fetches.get() > 0;
     let (owed, urgent) = (Rc::new(owed), acknowledge(shard, who, urgent));
     if makes_room {
-        // The room that it has made goes to members that wait, or those who have records would be the only ones to get more.
+        // Yield, so that waiting members get the freed capacity. Otherwise only members that
+        // already hold records would get more.
         shard.world.turn().await;
     }
     let asker = Asker { client, owed: &owed, was_reader };

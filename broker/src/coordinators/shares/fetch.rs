@@ -1,7 +1,8 @@
-//! Getting records for a member, over all partitions of its session, wherever on this broker they are led: at once, or as soon
-//! as there are some.
+//! Acquires records for a member from all partitions of its session, on any shard of this broker,
+//! waiting if none are available.
 //!
-//! Records leave as slices of the log, as for any consumer; whole batches without a record for the member are left out.
+//! Records are sent as slices of the log, as for ordinary consumers. Batches with no record
+//! acquired for the member are omitted.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -27,40 +28,42 @@ use crate::partitions::read::walk::{Lies, Walk};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
-/// What is read of one partition at once, at the least and at the most.
+/// The minimum and maximum size of one read from a partition.
 const READ_BYTES: Range<usize> = 16 * 1024..1024 * 1024;
-/// How often one partition is looked at again where there was nothing but gaps.
+/// Maximum number of consecutive reads of one partition that yield no acquirable records.
 const ROUNDS_MAX: usize = 100;
-/// The pause after that.
+/// The delay before reading again after [`ROUNDS_MAX`] such reads.
 const AFTER_ROUNDS: Duration = Duration::from_millis(1);
 
-/// Who wants how much.
+/// The member and the limits of a ShareFetch request.
 #[derive(Debug, Clone)]
 pub(crate) struct Demand {
     pub(crate) who: Who,
     pub(crate) records: i64,
-    /// No more than that, even if a batch has more.
+    /// Treat `records` as a strict limit, even if that splits a batch.
     pub(crate) exactly: bool,
     pub(crate) max_bytes: usize,
     /// Until the deadline no records are acquired while fewer bytes are available.
     pub(crate) min_bytes: usize,
-    /// A partition's first batch comes whatever its size (KIP-74).
+    /// Return a partition's first batch even if it exceeds `max_bytes` (KIP-74).
     pub(crate) at_least_one: bool,
-    /// From then on it takes what there is, however little.
+    /// Until this time, the response may be delayed to accumulate more records.
     pub(crate) gathers_until: Nanos,
-    /// And from then on whoever else waits, or nothing.
+    /// At this time, the request takes any available records without yielding to other members, or
+    /// returns empty.
     pub(crate) deadline: Nanos,
 }
 
-/// What a request brings along beside its [`Demand`].
+/// The per-request state that accompanies [`ShareFetchParams`].
 pub(super) struct Asker<'a> {
     pub(super) client: &'a Rc<Patience>,
     pub(super) owed: &'a Rc<Owed>,
-    /// The member was a reader of all partitions when the request came. If it is none any more, its session has ended.
+    /// The member was registered with all partitions when the request arrived. If it no longer is,
+    /// its session has ended.
     pub(super) was_reader: bool,
 }
 
-/// What a member gets of one partition.
+/// The records that a member acquired from one partition, or an error.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) error: ErrorCode,
@@ -70,7 +73,7 @@ pub(crate) struct Part {
     pub(super) seen: Seen,
 }
 
-/// A [`Part`] that can travel between shards.
+/// A [`FetchedSharePartition`] in a form that can be sent between shards.
 pub(super) struct Sent {
     error: ErrorCode,
     records: Vec<Bytes>,
@@ -80,7 +83,7 @@ pub(super) struct Sent {
 }
 
 impl Part {
-    /// Nothing but an error.
+    /// Creates a result that has only an error code.
     pub(super) fn error(error: ErrorCode) -> Self {
         Self { error, pieces: Vec::new(), bytes: 0, acquired: Vec::new(), seen: Seen::default() }
     }
@@ -93,7 +96,7 @@ impl Part {
         Self::nothing(Seen { has_left: true, ..Seen::default() })
     }
 
-    /// Whether it has neither records nor an error.
+    /// Whether the result has neither records nor an error.
     pub(super) fn is_empty(&self) -> bool {
         self.error == ErrorCode::None && self.acquired.is_empty()
     }
@@ -121,8 +124,9 @@ impl Sent {
     }
 }
 
-/// Gets records. Waits until the deadline while there are none; an error of any partition ends the wait, and so does a client
-/// that leaves. Gives a part for each partition, in order, and the memory that they take.
+/// Acquires records, waiting until the deadline if there are none. An error on any partition or a
+/// client disconnect ends the wait. Returns one result per partition, in order, and the memory
+/// permit that covers them.
 pub(super) async fn fetch(
     shard: &Rc<Shard>,
     demand: &Demand,
@@ -202,7 +206,7 @@ enum Pass {
     Acquire,
 }
 
-/// What is left of a request's bounds.
+/// The part of a request's record and byte limits that is still unused.
 #[derive(Debug, Clone, Copy)]
 struct Left {
     records: i64,
@@ -216,7 +220,7 @@ impl Left {
     }
 }
 
-/// Takes what there is now of every partition.
+/// Acquires the currently available records from every partition.
 async fn take_all(
     shard: &Rc<Shard>,
     demand: &Demand,
@@ -249,8 +253,8 @@ async fn take_all(
     parts
 }
 
-/// The places in `partitions` by the shard that owns them. The session has another partition first each time, and its shard is
-/// first here, or a backlog on one shard would starve the others.
+/// Groups the indexes of `partitions` by owning shard. The session rotates its partitions, and the
+/// first partition's shard comes first, so that a backlog on one shard cannot starve the others.
 pub(super) fn homes(shard: &Shard, partitions: &[TopicPartition]) -> Vec<(ShardId, Vec<usize>)> {
     let mut by_home: Map<ShardId, Vec<usize>> = Map::default();
     for (slot, id) in partitions.iter().enumerate() {
@@ -298,7 +302,7 @@ async fn load_here(
     partitions: &[TopicPartition],
     has_entered: bool,
 ) -> Vec<Part> {
-    // All of them first, so that states which are not known yet are read side by side.
+    // Open all share-partitions first, so that their states load concurrently.
     let find = |id: &TopicPartition| {
         let key = Key { group: Arc::clone(&demand.who.group), partition: *id };
         let member = &demand.who.member;
@@ -391,12 +395,12 @@ async fn take(
         let records = usize::try_from(reach.unwrap_or(left.records)).unwrap_or(usize::MAX);
         let bytes = records.saturating_mul(share.record_bytes.get()).saturating_mul(5) / 4;
         let bytes = bytes.clamp(READ_BYTES.start, READ_BYTES.end).min(left.bytes);
-        // A guess must not be what a batch is too large for.
+        // The size estimate must not be the reason why a batch does not fit.
         let bytes = if demand.at_least_one { bytes } else { left.bytes };
         let mut found =
             partition.visible(committed).read(shard, from, bytes, demand.at_least_one).await;
         if found.error == ErrorCode::OffsetOutOfRange {
-            // The log has moved meanwhile.
+            // The log's start or end has moved in the meantime.
             continue;
         }
         if found.error != ErrorCode::None {
@@ -436,7 +440,7 @@ async fn take(
             share.with(shard, |it| it.acquire(now.at, &ask, (from, batches), rules))?
         };
         if acquired.is_empty() {
-            // Should this be the last round, there may be records right behind.
+            // If this is the last round, records may follow immediately, so retry soon.
             seen.again_at = Some(now.at + AFTER_ROUNDS);
             continue;
         }
@@ -454,11 +458,11 @@ async fn take(
     Ok(Part::nothing(seen))
 }
 
-/// Tells which batches have something for members.
+/// Identifies the batches to skip: transaction markers and batches of aborted transactions.
 struct Judge<'a> {
-    /// Transactions that failed, by where they begin.
+    /// The aborted transactions not reached yet, ordered by first offset.
     aborted: &'a [AbortedTransaction],
-    /// Producers whose transactions are among those, where the walk is now.
+    /// The producers with an aborted transaction open at the current position.
     open: Vec<i64>,
 }
 

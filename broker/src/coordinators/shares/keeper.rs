@@ -1,7 +1,9 @@
-//! Reading and writing the state of a share group's partition wherever it is kept: on this shard, on another one, or on another
-//! broker, which is asked in Kafka's words.
+//! The persister: reads and writes share-partition state at its share coordinator. That may be on
+//! this shard, on another shard, or on another broker, which is reached with Kafka's share group
+//! state RPCs.
 //!
-//! What cannot be done at this moment is tried again for a while: the keeper may be changing.
+//! Retriable errors are retried until the write timeout, because the share coordinator may be
+//! moving.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,27 +27,27 @@ use super::window::Kept;
 use crate::coordinators::engine;
 use crate::shard::Shard;
 
-/// The first pause before something is tried again; each is twice as long as the one before.
+/// The initial retry backoff. It doubles with each retry.
 const AGAIN: Duration = Duration::from_millis(20);
 const AGAIN_MAX: Duration = Duration::from_millis(500);
 
-/// What is done with a state.
+/// An operation on a share-partition's stored state.
 #[derive(Debug, Clone)]
 enum Work {
-    /// Read it, as the partition's leader of this epoch.
+    /// Read the state as the partition leader with this leader epoch.
     Read(i32),
-    /// Write it, in this leader epoch and epoch of the state.
+    /// Write the state with this leader epoch and state epoch.
     Write(i32, i32, Kept),
     Forget,
 }
 
-/// What is written, if anything, and the epoch of that.
+/// The stored snapshot, if any, and its state epoch.
 type Read = (Option<Kept>, i32);
 
-/// What is written. See [`Home::read`].
+/// Reads a share-partition's stored state. See [`ShareCoordinatorPartition::read`].
 ///
 /// # Errors
-/// There is a newer leader, or nobody can be asked.
+/// The leader epoch is fenced, or the share coordinator stays unavailable until the timeout.
 pub(crate) async fn read(
     shard: &Rc<Shard>,
     key: &Key,
@@ -54,10 +56,11 @@ pub(crate) async fn read(
     patiently(shard, key, Work::Read(leader_epoch)).await
 }
 
-/// Writes a state down; it is on every replica that counts when this returns. See [`Home::keep`].
+/// Writes a share-partition's state, and returns once all in-sync replicas have it. See
+/// [`ShareCoordinatorPartition::write_snapshot`].
 ///
 /// # Errors
-/// There is a newer leader, or it cannot be written now.
+/// The leader epoch or state epoch is fenced, or the write keeps failing until the timeout.
 pub(crate) async fn write(
     shard: &Rc<Shard>,
     key: &Key,
@@ -67,10 +70,10 @@ pub(crate) async fn write(
     patiently(shard, key, Work::Write(leader_epoch, epoch, kept)).await.map(drop)
 }
 
-/// Forgets a state.
+/// Deletes a share-partition's stored state.
 ///
 /// # Errors
-/// That cannot be written now.
+/// The write keeps failing until the timeout.
 pub(crate) async fn forget(shard: &Rc<Shard>, key: &Key) -> Result<(), ErrorCode> {
     patiently(shard, key, Work::Forget).await.map(drop)
 }
@@ -106,7 +109,7 @@ async fn once(shard: &Rc<Shard>, key: &Key, work: Work) -> Result<Read, ErrorCod
     match leader() {
         None => Err(ErrorCode::CoordinatorNotAvailable),
         Some(asked) if asked != shard.node.broker_id => {
-            // One that stands still is replaced long before its call runs out.
+            // A stalled share coordinator is replaced long before the request to it times out.
             let replaced = async {
                 while leader() == Some(asked) {
                     shard.view.until_advanced().await;
@@ -119,11 +122,11 @@ async fn once(shard: &Rc<Shard>, key: &Key, work: Work) -> Result<Read, ErrorCod
     }
 }
 
-/// Does it on the shard of this broker that leads the partition of the topic in which the state is kept.
+/// Runs the operation on the local shard that leads the state's `__share_group_state` partition.
 async fn here(shard: &Rc<Shard>, key: Key, work: Work) -> Result<Read, ErrorCode> {
     let text = key.home_text();
     engine::at_home(shard, &text, move |there, home: Rc<Home>| {
-        // Here, not in the future: writes keep the order in which they came.
+        // Start outside the future, so that writes are processed in arrival order.
         let begun = begin(&there, &home, key, work);
         async move {
             match begun? {
@@ -157,7 +160,7 @@ fn begin(shard: &Shard, home: &Home, key: Key, work: Work) -> Result<Begun, Erro
     }
 }
 
-/// Asks the broker that leads the partition of the topic in which the state is kept.
+/// Sends the operation to the broker that leads the state's `__share_group_state` partition.
 async fn ask(
     shard: &Rc<Shard>,
     leader: BrokerId,
@@ -215,10 +218,10 @@ async fn ask(
     }
 }
 
-/// For another broker: what is written here. See [`read`].
+/// Serves another broker's ReadShareGroupState request. See [`read`].
 ///
 /// # Errors
-/// There is a newer leader, or the state is not kept here.
+/// The leader epoch is fenced, or this broker is not the share coordinator.
 pub(crate) async fn read_here(
     shard: &Rc<Shard>,
     group: &str,
@@ -228,10 +231,10 @@ pub(crate) async fn read_here(
     here(shard, Key { group: Arc::from(group), partition }, Work::Read(leader_epoch)).await
 }
 
-/// For another broker: writes a state down here. See [`write`].
+/// Serves another broker's WriteShareGroupState request. See [`write`].
 ///
 /// # Errors
-/// There is a newer leader, or the state is not kept here.
+/// The leader epoch or state epoch is fenced, or this broker is not the share coordinator.
 pub(crate) async fn write_here(
     shard: &Rc<Shard>,
     group: &str,
@@ -243,10 +246,10 @@ pub(crate) async fn write_here(
     here(shard, key, Work::Write(leader_epoch, epoch, kept)).await.map(drop)
 }
 
-/// For another broker: forgets a state that is kept here.
+/// Serves another broker's DeleteShareGroupState request.
 ///
 /// # Errors
-/// It is kept elsewhere, or that cannot be written now.
+/// This broker is not the share coordinator, or the write fails.
 pub(crate) async fn forget_here(
     shard: &Rc<Shard>,
     group: &str,

@@ -1,7 +1,8 @@
-//! What a member waits for that has got no records.
+//! The events that wake a ShareFetch request which is waiting for records.
 //!
-//! Members that read partitions of one shard only wait in line there, and a new record wakes the first of them: most would wake
-//! for nothing. The others cannot take a record before they have asked their other shards, so they stand in nobody's way.
+//! Members whose partitions are all on one shard wait in a queue there, and a new record wakes only
+//! the first, because most would otherwise wake for nothing. Other members must check their other
+//! shards before they can acquire a record, so they do not join the queue.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,20 +20,22 @@ use super::window::{Window, Wrong};
 use crate::partitions::read::away;
 use crate::shard::{LocalFuture, Shard};
 
-/// What a member has seen of a partition.
+/// The state of a share-partition that a fetch observed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Seen {
-    /// See [`Window::openings`].
+    /// See [`Window::availability_version`].
     pub(super) openings: u64,
-    /// The end of what readers may see; `None` if there is no room for more before somebody acknowledges.
+    /// The end offset visible to members, or `None` if the window is full until records are
+    /// acknowledged.
     pub(super) end: Option<i64>,
-    /// See [`SharePartition::is_drained`]; after what the member has got.
+    /// The value of [`SharePartition::is_drained`] after this fetch.
     pub(super) is_drained: bool,
-    /// There are records, but too few, or it is another member's turn: they are looked at again then.
+    /// When to retry, if records are available but too few or reserved for another member.
     pub(super) again_at: Option<Nanos>,
-    /// The member's session has ended meanwhile. What it got now, nobody would give back before its locks run out.
+    /// The member's session has ended. Records acquired now would not be released until their locks
+    /// expire.
     pub(super) has_left: bool,
-    /// There are records, in a batch that is larger than the request may take.
+    /// Records are available, but their batch exceeds the request's size limit.
     pub(super) is_too_large: bool,
     /// The share state is not loaded, or the member is not registered in it yet.
     pub(super) needs_state: bool,
@@ -40,17 +43,18 @@ pub(super) struct Seen {
     pub(super) available_bytes: usize,
 }
 
-/// Acknowledgements that count already, and must be written before their member is answered: up to which change of which window.
+/// Acknowledgements that have been applied but must be persisted before the response: each
+/// share-partition with the change number to wait for.
 #[derive(Default)]
 pub(super) struct Owed(pub(super) Vec<(Rc<SharePartition>, u64)>);
 
 impl Owed {
-    /// The answer may be due any moment.
+    /// Requests an immediate write, because the response may be due at any moment.
     fn hurry(&self) {
         self.0.iter().for_each(|(share, change)| share.hurry(*change));
     }
 
-    /// Waits until they are written, and tells what became of them.
+    /// Waits until the acknowledgements are persisted, and appends their outcomes.
     pub(super) async fn settle(&self, outcomes: &mut Vec<Outcome>) {
         self.hurry();
         for (share, change) in &self.0 {
@@ -60,7 +64,8 @@ impl Owed {
     }
 }
 
-/// What may bring records to a member that has got these parts of these partitions.
+/// Returns futures that complete when records may have become available to a member whose last
+/// fetch returned `parts`.
 pub(super) fn news(
     shard: &Rc<Shard>,
     group: &Arc<str>,
@@ -86,19 +91,20 @@ pub(super) fn news(
     news
 }
 
-/// What may bring records of one partition: something is given back or finished, or something new is written.
+/// Returns a future that completes when records of one partition are released, finished or
+/// appended.
 fn opening(
     shard: &Rc<Shard>,
     key: &Key,
     seen: Seen,
     in_line: Option<&Rc<Owed>>,
 ) -> LocalFuture<()> {
-    // One that is gone is news.
+    // The share-partition was evicted, so wake immediately.
     let Some(share) = shard.shares.known(key) else { return Box::pin(async {}) };
     let settings = share.settings(shard);
     let (shard, in_line) = (Rc::clone(shard), in_line.cloned());
     Box::pin(async move {
-        // Who leaves records to others for a moment must not stand before them.
+        // A member that is yielding to others must not queue ahead of them.
         let may_stand = seen.again_at.is_none() && !has_news(&share, &settings, seen);
         let _first = match &in_line {
             Some(_) if may_stand => Some(share.line.acquire(1).await),
@@ -129,7 +135,7 @@ async fn until_has_news(share: &SharePartition, settings: &GroupSettings, seen: 
     }
 }
 
-/// Whether there is something to hand out that was not there when the member looked, or the window is not served any more.
+/// Whether records have become available since `seen`, or the share-partition has been closed.
 fn has_news(share: &SharePartition, settings: &GroupSettings, seen: Seen) -> bool {
     let end = share.end(settings);
     let has_more = |window: &Window| {
@@ -139,7 +145,8 @@ fn has_news(share: &SharePartition, settings: &GroupSettings, seen: Seen) -> boo
     !share.goes_on() || share.look(has_more).unwrap_or(true)
 }
 
-/// Waits until members may get more of the log; false if it has ended instead.
+/// Waits until the end offset visible to members advances. Returns `false` if the partition was
+/// closed instead.
 async fn grows(share: &SharePartition, settings: &GroupSettings) -> bool {
     let end = share.end(settings);
     match settings.committed {

@@ -1,9 +1,12 @@
-//! One partition as a share group reads it, on the shard that leads the partition: the window decides, and here its changes are
-//! written down, its locks end in time, and who waits for records is woken.
+//! A share-partition: one group's view of a partition, on the shard that leads the partition. The
+//! window makes the decisions; this module persists its changes, expires acquisition locks and
+//! wakes waiting fetches.
 //!
-//! There is one write under way at most. What changes meanwhile goes with the next one, so the acknowledgements of many
-//! members cost one record; and the records of all partitions of a core cost one place in the journal. Acknowledgements of a member
-//! that then waits in line for records are not written before it is first, or for [`LINGER`]: its answer needs them no sooner.
+//! At most one write is in progress. Changes made meanwhile go into the next write, so
+//! acknowledgements from many members share one record, and the records of all partitions on a
+//! shard share one journal entry. If a member queues for records after acknowledging, its
+//! acknowledgements are written only when it reaches the front or after [`LINGER`], because its
+//! response does not need them sooner.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,49 +28,51 @@ use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
-/// For so long at most a change is not written because nobody needs that yet.
+/// Maximum delay before writing a change that no request is waiting for.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// Where the work on a partition stands.
+/// The lifecycle phase of a share-partition.
 enum Phase {
-    /// Its state is being read.
+    /// The stored state is being read.
     Loading,
     Serving(Window),
-    /// It cannot go on, for this reason: the next who asks gets another one, which reads the state anew.
+    /// The share-partition failed with this error. The next request replaces it with one that
+    /// reloads the state.
     Over(ErrorCode),
 }
 
-/// See the module.
+/// One share group's delivery state for one partition. See the module documentation.
 pub(crate) struct SharePartition {
     pub(crate) key: Key,
     pub(crate) partition: Rc<Partition>,
     phase: RefCell<Phase>,
-    /// The epoch of the state that this one goes on from.
+    /// The state epoch of the loaded state.
     state_epoch: Cell<i32>,
     pub(super) readers: RefCell<Readers>,
-    /// Members that wait for records, in the order in which they came. Only the first is woken by one.
+    /// The queue of members waiting for records, in arrival order. A new record wakes only the
+    /// first.
     pub(super) line: Semaphore,
-    /// Up to which change of the window all is written.
+    /// The number of the window's last persisted change.
     written: Cell<u64>,
-    /// Up to which change all is to be written without delay.
+    /// The number of the last change that must be written without lingering.
     hurried: Cell<u64>,
-    /// That has risen.
+    /// Notified when `flush_target` increases.
     in_a_hurry: Notify,
     is_writing: Cell<bool>,
-    /// Whether somebody copies records that were given up.
+    /// Whether a task is copying records to the dead-letter queue.
     is_archiving: Cell<bool>,
-    /// Whether the queue has taken no dead letters for half a minute.
+    /// Whether writes to the dead-letter queue have been failing for about 30 seconds.
     pub(super) queue_is_away: Cell<bool>,
     timer: Cell<Timer>,
-    /// The phase, the window or what is written has changed.
+    /// Notified when the phase or the window changes, or a write completes.
     changed: Notify,
-    /// How large records were of late, so that no more is read than is wanted.
+    /// The recent average record size, used to size reads.
     pub(crate) record_bytes: Cell<usize>,
-    /// The settings by which records were last handed out.
+    /// The settings under which records were last acquired.
     pub(super) obeyed: RefCell<Rc<GroupSettings>>,
 }
 
-/// What a member is told whose partition is not served any more.
+/// Maps the error that closed a share-partition to the error code returned to members.
 const fn told(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::FencedLeaderEpoch => ErrorCode::NotLeaderOrFollower,
@@ -79,7 +84,7 @@ const fn told(code: ErrorCode) -> ErrorCode {
 }
 
 impl SharePartition {
-    /// Begins to read the state of a partition.
+    /// Creates a share-partition and starts loading its state.
     pub(crate) fn open(shard: &Rc<Shard>, key: Key, partition: Rc<Partition>) -> Rc<Self> {
         let share = Rc::new(Self {
             obeyed: RefCell::new(shard.shares.settings_of(shard, &key.group)),
@@ -107,20 +112,21 @@ impl SharePartition {
                 Err(code) => Phase::Over(code),
             };
             here.changed.notify_all();
-            // An earlier leader may not have come to it.
+            // A previous leader may have left records that still need archiving.
             here.archive_any(&there);
         });
         share
     }
 
-    /// Has records copied that were given up, if there are any and the group wants that.
+    /// Starts copying `Archiving` records if the group has a dead-letter queue.
     fn archive_soon(self: &Rc<Self>, shard: &Rc<Shard>) {
         if self.settings(shard).rules.has_dead_letters {
             self.archive_any(shard);
         }
     }
 
-    /// The same where the group may have wanted it earlier: without a queue they are just finished.
+    /// Starts processing `Archiving` records even if the group no longer has a dead-letter queue,
+    /// in which case they are simply archived.
     fn archive_any(self: &Rc<Self>, shard: &Rc<Shard>) {
         let has_dead = || self.look(|window| !window.dead().is_empty()).unwrap_or(false);
         if self.is_archiving.get() || !has_dead() {
@@ -135,8 +141,9 @@ impl SharePartition {
         });
     }
 
-    /// Reads the state, or begins where the group's settings say. Writes it in any case: from then on no leader before this
-    /// one can change it, and a new group begins at the same place after a crash.
+    /// Reads the stored state, or initializes it from the group's offset reset policy. Always
+    /// writes it back, which fences earlier leaders and makes a new group's start offset survive a
+    /// crash.
     async fn load(&self, shard: &Rc<Shard>) -> Result<Window, ErrorCode> {
         self.partition.until_current().await;
         let epoch = self.partition.epoch().get();
@@ -153,7 +160,7 @@ impl SharePartition {
         Ok(window)
     }
 
-    /// Where a group begins that has never read the partition.
+    /// Returns the start offset for a group that has never consumed the partition.
     async fn first_offset(&self, reset: &Reset, shard: &Shard) -> Result<i64, ErrorCode> {
         let (log_start, end) =
             (self.partition.log.log_start_offset().get(), self.partition.high_watermark());
@@ -168,12 +175,12 @@ impl SharePartition {
         }
     }
 
-    /// What the group has settled, as it counts now.
+    /// Returns the group's current settings.
     pub(crate) fn settings(&self, shard: &Shard) -> Rc<GroupSettings> {
         shard.shares.settings_of(shard, &self.key.group)
     }
 
-    /// Whether it goes on; one that does not is replaced.
+    /// Whether the share-partition can serve requests. If not, the next request replaces it.
     pub(crate) fn goes_on(&self) -> bool {
         !matches!(*self.phase.borrow(), Phase::Over(_)) && self.partition.serves_clients()
     }
@@ -183,10 +190,10 @@ impl SharePartition {
         matches!(*self.phase.borrow(), Phase::Serving(_)) && self.partition.serves_clients()
     }
 
-    /// Waits until the state was read.
+    /// Waits until the state is loaded.
     ///
     /// # Errors
-    /// It cannot be read now.
+    /// Loading failed, or a later write did.
     pub(crate) async fn until_served(&self) -> Result<(), ErrorCode> {
         loop {
             let changed = self.changed.notified();
@@ -199,10 +206,11 @@ impl SharePartition {
         }
     }
 
-    /// Has the window do something, and sees to what follows.
+    /// Runs `work` on the window, then updates the timer, wakes waiters and writes any change
+    /// immediately.
     ///
     /// # Errors
-    /// It is not served.
+    /// The share-partition is still loading or has failed.
     pub(crate) fn with<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -216,7 +224,8 @@ impl SharePartition {
         Ok(given)
     }
 
-    /// The same, but what it changes is written within [`LINGER`], or when somebody hurries.
+    /// Like [`Self::update`], but changes are written within [`LINGER`] or when a flush is
+    /// requested.
     fn with_no_hurry<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -246,12 +255,12 @@ impl SharePartition {
         Ok(given)
     }
 
-    /// The number of the window's last change.
+    /// Returns the number of the window's last change.
     pub(super) fn changes(&self) -> u64 {
         self.look(Window::changes).unwrap_or(0)
     }
 
-    /// Has all up to this change written without delay.
+    /// Requests that all changes up to `change` be written without lingering.
     pub(super) fn hurry(&self, change: u64) {
         if change > self.hurried.get() {
             self.hurried.set(change);
@@ -259,7 +268,7 @@ impl SharePartition {
         }
     }
 
-    /// Writes until all is written.
+    /// Writes snapshots until every change is persisted.
     async fn write_changes(self: &Rc<Self>, shard: &Rc<Shard>) {
         let epoch = self.partition.epoch().get();
         while self.changes() > self.written.get() {
@@ -277,7 +286,7 @@ impl SharePartition {
                 Ok(()) => self.written.set(changes),
                 Err(code) => {
                     tracing::warn!(group = ?self.key.group, partition = %self.key.partition, %code,
-                        "the state of a share group cannot be written; it is read again");
+                        "failed to write share-partition state; it will be reloaded");
                     *self.phase.borrow_mut() = Phase::Over(code);
                 }
             }
@@ -287,10 +296,10 @@ impl SharePartition {
         shard.shares.tidy(self);
     }
 
-    /// Waits until everything is written that the window knows now.
+    /// Waits until all changes made so far are persisted.
     ///
     /// # Errors
-    /// It cannot be written; what was acknowledged does not count.
+    /// The write failed, so unpersisted acknowledgements are lost.
     pub(crate) async fn until_written(&self) -> Result<(), ErrorCode> {
         if let Phase::Over(code) = &*self.phase.borrow() {
             return Err(told(*code));
@@ -298,7 +307,7 @@ impl SharePartition {
         self.until_written_to(self.changes()).await
     }
 
-    /// The same up to this change.
+    /// Waits until all changes up to `change` are persisted.
     ///
     /// # Errors
     /// See [`Self::until_written`].
@@ -316,10 +325,11 @@ impl SharePartition {
         }
     }
 
-    /// Takes in what a member says of its records. Who wants it written says so.
+    /// Applies a member's acknowledgements. The caller must request a flush if it needs them
+    /// written immediately.
     ///
     /// # Errors
-    /// Something of it is wrong, so nothing counts.
+    /// The share-partition is not serving, or an acknowledgement is invalid. None is applied.
     pub(crate) fn acknowledge(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -337,26 +347,28 @@ impl SharePartition {
         Ok(())
     }
 
-    /// A member asks for records. For a new one the state is written once more, which fails if an operator has set or deleted it
-    /// while the session of a member that stands still kept this window alive. Says whether there is such a write to wait for.
+    /// Registers a fetching member. For a new member the state is written again; that write fails
+    /// if an operator reset or deleted the state while a stalled member's session kept this window
+    /// open. Returns whether there is such a write to wait for.
     pub(crate) fn enter(self: &Rc<Self>, shard: &Rc<Shard>, member: &Arc<str>) -> bool {
         let is_new = !self.readers.borrow().has(member);
         self.readers.borrow_mut().enter(shard.world.now(), member);
         is_new && self.with(shard, Window::write_again).is_ok()
     }
 
-    /// A member's session is over: what it has is given back.
+    /// Releases the acquired records of a member whose session has ended.
     pub(crate) fn leave(self: &Rc<Self>, shard: &Rc<Shard>, member: &str) {
         self.readers.borrow_mut().leave(member);
         let settings = self.settings(shard);
-        // Of one that is not served nobody has anything.
+        // A share-partition that is not serving has no acquired records.
         let now = shard.world.now();
         let _given_back = self.with(shard, |window| window.leave(now, member, &settings.rules));
         self.archive_soon(shard);
     }
 
-    /// Whether nobody reads it and nothing is left to write. Rests are not written, so they keep it: a worker that crashes over a
-    /// record would get it again at once.
+    /// Whether the share-partition has no members and nothing left to write. Redelivery backoffs
+    /// are not persisted, so they also keep it open; otherwise a consumer that crashes on a record
+    /// would get it again immediately.
     pub(crate) fn is_idle(&self) -> bool {
         self.readers.borrow().is_empty()
             && !self.is_writing.get()
@@ -364,7 +376,7 @@ impl SharePartition {
             && self.look(Window::has_rests) != Some(true)
     }
 
-    /// The time has come for locks to end.
+    /// Handles the timer: expires acquisition locks and redelivery backoffs.
     pub(crate) fn wake(self: &Rc<Self>, shard: &Rc<Shard>) {
         self.timer.set(Timer::NONE);
         let (now, settings) = (shard.world.now(), self.settings(shard));
@@ -374,12 +386,13 @@ impl SharePartition {
         shard.shares.tidy(self);
     }
 
-    /// Ends when the phase changes, or what is written, or when there may be more to hand out.
+    /// Completes when the phase changes, a write completes, or more records may be available.
     pub(super) async fn on_change(&self) {
         self.changed.notified().await;
     }
 
-    /// The end of what members may get.
+    /// Returns the end offset visible to members: the last stable offset for `read_committed`,
+    /// otherwise the high watermark.
     pub(super) fn end(&self, settings: &GroupSettings) -> i64 {
         match settings.committed {
             true => self.partition.last_stable_offset(),
@@ -387,20 +400,20 @@ impl SharePartition {
         }
     }
 
-    /// Whether the log has nothing that could be handed out, however much room there were.
+    /// Whether the log has no more records to deliver, regardless of the window's capacity.
     pub(super) fn is_drained(&self, settings: &GroupSettings) -> bool {
         let next = self.look(|window| window.next(&settings.rules)).flatten();
         next.is_some_and(|next| next >= self.end(settings))
     }
 
-    /// Waits until something is true of the window, or there is none.
+    /// Waits until `holds` is true of the window, or the share-partition stops serving.
     pub(super) async fn until(&self, holds: impl Fn(&Window) -> bool) {
         while self.look(&holds) == Some(false) {
             self.changed.notified().await;
         }
     }
 
-    /// What is under way, if it is served.
+    /// Returns the in-flight statistics, or `None` if the share-partition is not serving.
     pub(crate) fn work(&self, shard: &Shard) -> Option<Work> {
         let (now, lock) = (shard.world.now(), self.settings(shard).rules.lock);
         let held_for = |until: Nanos| {
@@ -414,7 +427,8 @@ impl SharePartition {
         })
     }
 
-    /// Looks at the window, if there is one.
+    /// Runs a read-only closure on the window, or returns `None` if the share-partition is not
+    /// serving.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&Window) -> T) -> Option<T> {
         match &*self.phase.borrow() {
             Phase::Serving(window) => Some(look(window)),

@@ -1,7 +1,9 @@
-//! The members that read a partition, and whose turn it is. A value that is told the time.
+//! Tracks the members that fetch from a share-partition, and keeps any of them from starving. The
+//! caller supplies the time.
 //!
-//! Records go to whoever asks first, and a member whose connection is on another shard than the partition hears of them last. So
-//! one that has asked in vain for long is let go first.
+//! Records go to the first member that requests them, and a member connected to another shard than
+//! the partition's is always notified last. A member that has fetched without success for a long
+//! time therefore gets priority.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,27 +11,27 @@ use std::time::Duration;
 
 use runtime::Nanos;
 
-/// After so long without a record a member goes first,
+/// A member that has received no record for this long gets priority.
 const PASSED_OVER_MAX: Duration = Duration::from_secs(1);
-/// if it comes within this time: it may have stopped asking.
+/// How long that priority lasts. It is short because the member may have stopped fetching.
 const HEAD_START: Duration = Duration::from_millis(5);
 
-/// Members that have asked for records and not left since.
+/// The members that have fetched from a share-partition and have not left.
 #[derive(Debug, Default)]
 pub(super) struct Readers {
-    /// Since when each has asked in vain.
+    /// For each member, since when it has been fetching without receiving records.
     members: BTreeMap<Arc<str>, Option<Nanos>>,
-    /// Who goes first, and until when.
+    /// The member that has priority, and until when.
     first: Option<(Arc<str>, Nanos)>,
 }
 
 impl Readers {
-    /// A member asks for records.
+    /// Records that a member is fetching.
     pub(super) fn enter(&mut self, now: Nanos, member: &Arc<str>) {
         self.members.entry(Arc::clone(member)).or_default().get_or_insert(now);
     }
 
-    /// It has got some.
+    /// Records that a member has received records.
     pub(super) fn served(&mut self, member: &str) {
         self.first.take_if(|(first, _)| **first == *member);
         if let Some(since) = self.members.get_mut(member) {
@@ -49,7 +51,7 @@ impl Readers {
         self.members.is_empty()
     }
 
-    /// There are records: until when a member leaves them to another.
+    /// Returns until when `member` must leave available records to a starved member, if at all.
     pub(super) fn yields_until(&mut self, now: Nanos, member: &str) -> Option<Nanos> {
         if self.first.as_ref().is_none_or(|(_, until)| now >= *until) {
             let waiting = self.members.iter_mut().filter(|(_, since)| since.is_some());

@@ -1,5 +1,5 @@
-//! Looking into batches, for what only the records say: keys whose order is kept, times before which nobody gets a record,
-//! and what is copied to the dead letters. Groups that want none of that never have a batch unpacked.
+//! Decodes batches for features that need individual records: key ordering, delayed delivery and
+//! dead-letter copies. Batches are never decoded for groups that use none of them.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -18,19 +18,20 @@ use crate::coordinators::engine::Now;
 use crate::partitions::answer::Piece;
 use crate::partitions::read::walk::{self, Lies};
 
-/// What was unpacked in one answer is kept up to so many bytes, to send parts of it. The other batches go whole.
+/// Maximum decompressed bytes kept per response in order to send partial batches. Further batches
+/// are sent whole.
 const OPENED_BYTES_MAX: usize = 16 << 20;
 
-/// A batch of the log whose records can be read.
+/// A batch from the log, decompressed if necessary so that its records can be read.
 pub(super) struct Unpacked<'a> {
     batch: Cow<'a, [u8]>,
-    /// `None`: they lie in the batch as they are.
+    /// The decompressed records, or `None` if the batch is not compressed.
     decompressed: Option<Vec<u8>>,
     pub(super) last: i64,
 }
 
 impl<'a> Unpacked<'a> {
-    /// Unpacks the first batch of `bytes`; `None` if it cannot be read.
+    /// Decodes the first batch in `bytes`. Returns `None` if it is invalid.
     pub(super) fn of(bytes: Cow<'a, [u8]>) -> Option<Self> {
         let checked = RawBatch::split_first(&bytes).ok()?.0.check().ok()?;
         let packed = checked.record_bytes();
@@ -54,22 +55,22 @@ impl<'a> Unpacked<'a> {
         self.decompressed.as_deref().unwrap_or(&self.batch[HEADER_BYTES..])
     }
 
-    /// Its records.
+    /// Iterates over the batch's records.
     pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> {
         self.placed().map(|(record, _)| record)
     }
 
-    /// The record whose bytes were there when somebody looked before, if it still is.
+    /// Returns the record at a previously noted byte range, if that range still holds `offset`.
     fn record(&self, offset: i64, (from, to): (u32, u32)) -> Option<Record<'_>> {
         let bytes = self.section().get(from as usize..to as usize)?;
         let record = Records::new(BatchHeader::peek(&self.batch)?, bytes).next()?.ok()?;
         Some(record).filter(|record| record.offset == offset)
     }
 
-    /// Its records, and where their bytes lie.
+    /// Iterates over the records, each with its byte range.
     fn placed(&self) -> impl Iterator<Item = (Record<'_>, (u32, u32))> {
         let section = self.section();
-        // No batch has 4 GiB.
+        // A batch is always smaller than 4 GiB.
         let place = |records: &Records<'_>| (section.len() - records.remaining().len()) as u32;
         let mut records = BatchHeader::peek(&self.batch).map(|it| Records::new(it, section));
         std::iter::from_fn(move || {
@@ -81,17 +82,17 @@ impl<'a> Unpacked<'a> {
     }
 }
 
-/// A batch that was looked into.
+/// A batch that was decoded during a fetch.
 pub(super) struct Opened<'a> {
-    /// Where it begins among the bytes that were read.
+    /// The batch's position within the bytes that were read.
     at: usize,
     unpacked: Unpacked<'a>,
-    /// The records that were free, and where their bytes lie.
+    /// The records that were available, with their byte ranges.
     free: Vec<Seen>,
 }
 
 impl Opened<'_> {
-    /// The batch with no other records than those that were acquired.
+    /// Builds a copy of the batch that contains only the acquired records.
     fn only(&self, acquired: &[Acquired]) -> Option<Bytes> {
         let mut acquired = acquired.iter().peekable();
         let (mut records, mut count) = (Vec::new(), 0);
@@ -107,7 +108,7 @@ impl Opened<'_> {
     }
 }
 
-/// The bytes of pieces, in one.
+/// Returns the pieces as one contiguous slice, copying only if there are several.
 pub(super) fn joined(pieces: &[Piece]) -> Cow<'_, [u8]> {
     match pieces {
         [one] => Cow::Borrowed(one.as_slice()),
@@ -115,7 +116,7 @@ pub(super) fn joined(pieces: &[Piece]) -> Cow<'_, [u8]> {
     }
 }
 
-/// The bytes in `range`; they are copied only if they lie in several pieces.
+/// Returns the bytes in `range`, copying only if they span several pieces.
 fn bytes_of<'a>(pieces: &'a [Piece], range: &Range<usize>) -> Cow<'a, [u8]> {
     let mut piece_at = 0;
     for piece in pieces {
@@ -128,19 +129,19 @@ fn bytes_of<'a>(pieces: &'a [Piece], range: &Range<usize>) -> Cow<'a, [u8]> {
     Cow::Owned(joined(&walk::keep(pieces, std::slice::from_ref(range))).into_owned())
 }
 
-/// A batch that was read, and what is known of it without looking into it.
+/// A batch that was read, with the information available without decoding it.
 pub(super) struct Found {
     pub(super) lies: Lies,
-    /// See [`Batch::counts`].
+    /// See [`Batch::is_deliverable`].
     pub(super) counts: bool,
-    /// What of it may be handed out.
+    /// The batch's offset ranges that are available for acquisition.
     pub(super) free: Vec<Place>,
-    /// See [`super::window::Window::seen`].
+    /// See [`super::window::Window::record_locations`].
     pub(super) seen: Option<Vec<Seen>>,
 }
 
-/// Takes batches apart into single records, with what the group wants to know of each. A batch that is not asked for is
-/// not unpacked, and neither is one of which nothing is free.
+/// Splits batches into single records, with the key and delivery time that the group needs. A batch
+/// is decoded only when the iterator reaches it, and only if it has available records.
 pub(super) fn single<'a>(
     pieces: &'a [Piece],
     batches: Vec<Found>,
@@ -171,8 +172,8 @@ pub(super) fn single<'a>(
     })
 }
 
-/// What is sent of batches that were read: those with something that was acquired. One that was looked into and has little of
-/// it is sent without the rest.
+/// Selects the bytes to send: the batches that contain acquired records. A decoded batch of which
+/// at most half was acquired is reduced to those records.
 pub(super) fn cut_out(
     pieces: &[Piece],
     batches: &[Lies],
@@ -193,7 +194,7 @@ pub(super) fn cut_out(
         let is_little = its.iter().map(offsets).sum::<i64>() <= (batch.last - batch.first + 1) / 2;
         while opened.next_if(|it| it.at < batch.bytes.start).is_some() {}
         let looked_into = opened.peek().filter(|it| is_little && it.at == batch.bytes.start);
-        // Unpacked it may be larger than the whole batch.
+        // The reduced batch may be larger than the compressed original.
         let fits = |only: &Bytes| only.len() <= batch.bytes.len();
         let only = looked_into.and_then(|it| it.only(its)).filter(fits);
         if only.is_none() && whole.end == batch.bytes.start {
@@ -208,7 +209,7 @@ pub(super) fn cut_out(
     sent
 }
 
-/// What the group wants to know of a record.
+/// Extracts the key hash and delivery time of a record, if the group uses them.
 fn one(record: &Record<'_>, bytes: (u32, u32), (settings, now): (&GroupSettings, Now)) -> Batch {
     let key = record.key.filter(|_| settings.in_key_order);
     Batch {
@@ -219,8 +220,8 @@ fn one(record: &Record<'_>, bytes: (u32, u32), (settings, now): (&GroupSettings,
     }
 }
 
-/// Takes only those records out of a batch that have become free since somebody looked into it; `None` if they lie elsewhere by
-/// now.
+/// Decodes only the records at previously noted byte ranges. Returns `None` if the batch has been
+/// rewritten since.
 fn again(
     unpacked: &Unpacked<'_>,
     lies: &Lies,
@@ -243,7 +244,7 @@ fn again(
     Some(all)
 }
 
-/// Takes a batch apart; gives also where the bytes of its free records lie.
+/// Splits a batch into records, and also returns the byte ranges of its available records.
 fn apart(
     unpacked: &Unpacked<'_>,
     lies: &Lies,
@@ -272,13 +273,14 @@ fn apart(
         }
     }
     if next <= lies.last {
-        // Compaction has taken the rest.
+        // Compaction has removed the remaining records.
         all.push(Batch::whole(next, lies.last, false));
     }
     (all, places)
 }
 
-/// The time that a record's header names, if the group heeds one and it is still to come.
+/// Returns the delivery time from the record's header, if the group uses such a header and the time
+/// is in the future.
 fn not_before(record: &Record<'_>, settings: &GroupSettings, now: Now) -> Option<runtime::Nanos> {
     let name = settings.not_before_header.as_deref()?.as_bytes();
     let header = record.headers.iter().find(|header| header.key == name)?;
@@ -288,7 +290,7 @@ fn not_before(record: &Record<'_>, settings: &GroupSettings, now: Now) -> Option
     Some(now.at + Duration::from_millis(left_ms.min(LATER_MS_MAX)))
 }
 
-/// No record rests for longer at once; then it is looked at again.
+/// Maximum delay applied at once. After it, the record's header is evaluated again.
 const LATER_MS_MAX: u64 = 86_400_000;
 
 #[cfg(test)]

@@ -1,51 +1,53 @@
-//! Share sessions: which partitions a member reads, so that it does not have to say so each time. As Kafka has them, a request
-//! carries the number that follows on that of the one before; who has lost count begins anew.
+//! Share sessions, which store a member's partitions so that requests need not repeat them. As in
+//! Kafka, each request carries the next session epoch, and a client that gets out of step opens a
+//! new session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use protocol::{ErrorCode, TopicPartition};
 
-/// The number of a request that begins a session, and of one that ends it.
+/// The session epochs that open and close a session.
 pub(crate) const FIRST: i32 = 0;
 pub(crate) const LAST: i32 = -1;
 
-/// A member of a group.
+/// A group ID and a member ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Who {
     pub(crate) group: Arc<str>,
     pub(crate) member: Arc<str>,
 }
 
-/// What a request changes about the partitions of its session.
+/// The partitions that a request adds to and removes from its session.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Changes {
     pub(crate) added: Vec<TopicPartition>,
     pub(crate) forgotten: Vec<TopicPartition>,
 }
 
-/// What a request may do.
+/// The result of applying a request to its session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Turn {
-    /// What is to be read, another one first each time.
+    /// The partitions to fetch, rotated with each request.
     pub(crate) partitions: Vec<TopicPartition>,
-    /// The session that has begun, if one has.
+    /// The ID of the session that this request opened, if any.
     pub(crate) begun: Option<u64>,
-    /// The session is over, or has replaced another: where the member may still have records.
+    /// If a session was closed or replaced, the partitions in which the member may still hold
+    /// records.
     pub(crate) left: Vec<TopicPartition>,
 }
 
 #[derive(Debug)]
 struct Session {
-    /// Tells it from earlier ones of the same member.
+    /// Distinguishes this session from the member's earlier ones.
     number: u64,
     next_epoch: i32,
     partitions: Vec<TopicPartition>,
-    /// All partitions that it ever had.
+    /// Every partition that has ever been in the session.
     touched: BTreeSet<TopicPartition>,
 }
 
-/// The sessions whose home is one shard.
+/// The share sessions stored on one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     sessions: BTreeMap<Who, Session>,
@@ -53,10 +55,12 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// A request arrives; without `changes` it only acknowledges.
+    /// Applies a request to the member's session. `changes` is `None` for a ShareAcknowledge
+    /// request.
     ///
     /// # Errors
-    /// There is no such session, the request does not follow on the one before, or there are `most` sessions already.
+    /// The session does not exist, `epoch` is not the expected one, or there are already
+    /// `sessions_max` sessions.
     pub(crate) fn turn(
         &mut self,
         who: &Who,
@@ -66,7 +70,8 @@ impl Sessions {
     ) -> Result<Turn, ErrorCode> {
         let mut left = Vec::new();
         if epoch == FIRST {
-            // Clients acknowledge nothing that they got in a session which they have given up: it would stay locked.
+            // Clients never acknowledge records from an abandoned session, so those would stay
+            // locked.
             left.extend(self.sessions.remove(who).into_iter().flat_map(|old| old.touched));
             if self.sessions.len() >= most {
                 return Err(ErrorCode::ShareSessionLimitReached);
@@ -92,7 +97,8 @@ impl Sessions {
             }
             session.next_epoch = epoch.checked_add(1).unwrap_or(1);
         }
-        // Were the order turned by these too, a member that fetches and acknowledges in turn would skip every second partition.
+        // Do not rotate for acknowledgements, or a member that alternates fetching and
+        // acknowledging would skip every second partition.
         let Some(changes) = changes else { return Ok(Turn { left, ..Turn::default() }) };
         let forgotten = BTreeSet::from_iter(changes.forgotten);
         session.partitions.retain(|id| !forgotten.contains(id));
@@ -109,7 +115,8 @@ impl Sessions {
         Ok(Turn { partitions, begun, left })
     }
 
-    /// The connection is gone over which a session was begun. Gives where its member may still have records.
+    /// Closes session `id` because its connection was lost. Returns the partitions in which the
+    /// member may still hold records.
     pub(crate) fn lose(&mut self, who: &Who, number: u64) -> Vec<TopicPartition> {
         match self.sessions.get(who) {
             Some(session) if session.number == number => {
@@ -117,12 +124,12 @@ impl Sessions {
                 self.sessions.remove(who);
                 left
             }
-            // It has begun another one since.
+            // The member has opened another session since.
             _ => Vec::new(),
         }
     }
 
-    /// How many there are.
+    /// Returns the number of sessions.
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
     }
@@ -160,14 +167,14 @@ mod tests {
         assert_eq!(turn("a", 1, changes(&[], &[])), Err(ErrorCode::ShareSessionNotFound));
         assert_eq!(turn("a", 0, changes(&[0, 1], &[])), Ok((vec![0, 1], vec![])));
         assert_eq!(turn("a", 2, changes(&[], &[])), Err(ErrorCode::InvalidShareSessionEpoch));
-        // Another one is first each time.
+        // The partitions rotate with each fetch.
         assert_eq!(turn("a", 1, changes(&[2], &[])), Ok((vec![1, 0, 2], vec![])));
         assert_eq!(turn("a", 2, changes(&[1], &[0])), Ok((vec![2, 1], vec![])));
         assert_eq!(turn("a", 3, None), Ok((vec![], vec![])));
         assert_eq!(turn("a", 4, changes(&[], &[])), Ok((vec![1, 2], vec![])));
         assert_eq!(turn("b", 0, changes(&[], &[])), Ok((vec![], vec![])));
         assert_eq!(turn("c", 0, changes(&[], &[])), Err(ErrorCode::ShareSessionLimitReached));
-        // Where it may have records: also in what it reads no more.
+        // Closing also returns partitions that were removed from the session.
         assert_eq!(turn("a", -1, changes(&[], &[])), Ok((vec![], vec![0, 1, 2])));
         assert_eq!(turn("a", -1, changes(&[], &[])), Err(ErrorCode::ShareSessionNotFound));
     }
@@ -177,8 +184,8 @@ mod tests {
         let mut sessions = Sessions::default();
         let who = Who { group: Arc::from("g"), member: Arc::from("m") };
         let mut begin = || {
-            let turn = sessions.turn(&who, FIRST, changes(&[4], &[]), 9).expect("there is room");
-            turn.begun.expect("it has begun")
+            let turn = sessions.turn(&who, FIRST, changes(&[4], &[]), 9).expect("below the session limit");
+            turn.begun.expect("a session was opened")
         };
         let (first, second) = (begin(), begin());
         assert_eq!(sessions.lose(&who, first), []);

@@ -1,4 +1,4 @@
-//! The settings of share groups: those of the broker, read once, and those of a group.
+//! Share group configuration: broker settings, read once at startup, and per-group settings.
 
 use std::time::Duration;
 
@@ -11,24 +11,25 @@ use super::window::Rules;
 use crate::config::BrokerConfig;
 use crate::shard::Shard;
 
-/// What counts for every share group.
+/// Broker configuration that applies to all share groups.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// How long a state may take to be written.
+    /// The timeout for writing share-partition state, including retries.
     pub(crate) write_timeout: Duration,
-    /// What `__share_group_state` is created with.
+    /// The partition count, replication factor, minimum ISR and segment size with which
+    /// `__share_group_state` is created.
     pub(crate) topic_partitions: i32,
     pub(crate) topic_replicas: i16,
     pub(crate) topic_in_sync_min: i16,
     pub(crate) topic_segment_bytes: i64,
-    /// How many sessions may have their home on one shard.
+    /// Maximum number of share sessions on one shard.
     pub(crate) sessions_max: usize,
-    /// How many members a group may have.
+    /// Maximum number of members in a group.
     pub(crate) size_max: usize,
 }
 
 impl Settings {
-    /// What the broker was started with.
+    /// Reads the settings from the broker's static configuration.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         let image = Image::new();
         let layers = Layers::new(&image, config.broker_id, &config.kafka_settings);
@@ -52,49 +53,50 @@ impl Settings {
     }
 }
 
-/// The level of the feature from which on there are dead letters.
+/// The `share.version` feature level that enables dead-letter queues.
 const DEAD_LETTERS: i16 = 2;
 
-/// Where a group begins that has never read a partition.
+/// Where a group starts in a partition it has never consumed (`share.auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reset {
     Earliest,
     Latest,
-    /// So many milliseconds back.
+    /// Start this many milliseconds before the current time.
     ByDuration(i64),
 }
 
-/// What counts for one group.
+/// The effective configuration of one share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GroupSettings {
     pub(crate) rules: Rules,
     pub(crate) reset: Reset,
-    /// Members get committed records only.
+    /// Whether `share.isolation.level` is `read_committed`.
     pub(crate) committed: bool,
-    /// Where records go that are given up.
+    /// The group's dead-letter queue, if it has one.
     pub(crate) dead_letters: Option<DeadLetters>,
-    /// Of all records of a key only one is handed out at a time, and in order.
+    /// Deliver records with the same key one at a time, in offset order.
     pub(crate) in_key_order: bool,
-    /// The header that says when a record may be handed out, in milliseconds since 1970.
+    /// The name of the header that gives a record's earliest delivery time, in milliseconds since
+    /// the Unix epoch.
     pub(crate) not_before_header: Option<String>,
 }
 
 impl GroupSettings {
-    /// Whether it matters what the records of a batch say.
+    /// Whether batches must be decoded to decide which records to deliver.
     pub(crate) fn looks_into_records(&self) -> bool {
         self.in_key_order || self.not_before_header.is_some()
     }
 
-    /// What was set for the group, or else for the broker.
+    /// Resolves the group's settings: its overrides, or else the broker's defaults.
     pub(crate) fn of(shard: &Shard, image: &Image, group: &str) -> Self {
         let own = image.configs(&Resource::Group(group.to_owned()));
         let config = &shard.config;
         let layers = Layers::new(image, config.broker_id, &config.kafka_settings);
         let text = |name: &str| {
-            let key = group_key(name).expect("every name below stands in the table");
+            let key = group_key(name).expect("a known group setting");
             layers.group_value(own, key).0.trim().to_owned()
         };
-        // Values were checked when they were set.
+        // The values were validated when they were set.
         let number = |name: &str| text(name).parse::<i64>().unwrap_or_default();
         let millis = |name: &str| Duration::from_millis(number(name).unsigned_abs());
         let reset = text("share.auto.offset.reset");

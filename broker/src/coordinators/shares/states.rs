@@ -1,10 +1,12 @@
-//! How far share groups have come in partitions, as the internal topic `__share_group_state` has it.
+//! The share coordinator: stores share-partition state in the internal topic `__share_group_state`.
 //!
-//! A state lives where Kafka has it: the hash of group, topic and partition names a partition of the topic. Who leads the
-//! partition that the group reads asks for the state when it begins ([`super::keeper`]), and from then on says how it changes.
-//! Each record is the whole state and replaces the one before, so the topic is compacted and nothing else tidies it.
+//! As in Kafka, the hash of group, topic and partition selects the partition of that topic. The
+//! leader of the consumed partition reads the state when it opens the share-partition
+//! ([`super::persister`]) and then writes every change. Each record is a full snapshot that
+//! replaces the previous one, so compaction is the only cleanup needed.
 //!
-//! Leaders that were replaced write no more: a state remembers the newest leader epoch that asked for it.
+//! Each state stores the highest leader epoch that has read it, which fences writes from previous
+//! leaders.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,10 +24,10 @@ use crate::coordinators::engine::writer::{self, Records};
 use crate::coordinators::engine::{self, Homes, Machine, Now, StoredRecord};
 use crate::shard::Shard;
 
-/// The topic that holds the states.
+/// The internal topic that stores share-partition state.
 pub(crate) const TOPIC: &str = "__share_group_state";
 
-/// A group and a partition that it reads.
+/// Identifies a share-partition: a group and a partition that it consumes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) group: Arc<str>,
@@ -40,7 +42,7 @@ impl Key {
 }
 
 impl Key {
-    /// The text whose hash says where the state is kept.
+    /// Returns the string whose hash selects the `__share_group_state` partition.
     pub(crate) fn home_text(&self) -> String {
         self.record().home_text()
     }
@@ -54,44 +56,44 @@ impl writer::Key for RecordKey<'_> {
     }
 }
 
-/// A state and who may change it.
+/// The stored state of a share-partition, with the epochs that fence writes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
-    /// `None`: somebody has asked, and nothing was written yet.
+    /// The last committed snapshot; `None` if a leader has read the state but not written it yet.
     kept: Option<Kept>,
-    /// Rises when the state is set by hand.
+    /// The state epoch, incremented when an administrator resets or deletes the state.
     epoch: i32,
     leader_epoch: i32,
     snapshots: i32,
     created_ms: i64,
-    /// Records that are not committed yet: `kept` is not the last word.
+    /// The number of uncommitted writes. While it is not zero, `snapshot` may be stale.
     writing: u32,
 }
 
-/// Who is told what became of a record.
+/// Notifies a waiting request of the outcome of a write.
 type Done = OneSender<Result<(), ErrorCode>>;
 
-/// What follows once a record is committed, or could not be written.
+/// The action to perform once a write has been committed or has failed.
 pub(crate) enum Then {
-    /// This is the state.
+    /// Store this snapshot.
     Kept(Key, Kept, Done),
-    /// There is no state any more.
+    /// Remove the state.
     Forgotten(Key, Option<Done>),
 }
 
-/// The states of one partition of [`TOPIC`].
+/// The share-partition states stored in one partition of [`TOPIC`].
 #[derive(Default)]
 pub(crate) struct StatesOf {
     states: RefCell<BTreeMap<Key, State>>,
 }
 
-/// One partition of [`TOPIC`] that is led here, with its states.
+/// A partition of [`TOPIC`] that this shard leads, with its states.
 pub(crate) type Home = engine::Home<StatesOf>;
 
 impl Machine for StatesOf {
     const TOPIC: &'static str = TOPIC;
     type Then = Then;
-    /// Nothing is woken here.
+    /// The share coordinator has no timers.
     type Key = ();
 
     fn homes(shard: &Shard) -> &Homes<Self> {
@@ -109,7 +111,7 @@ impl Machine for StatesOf {
             Ok(Some(read)) => read,
             Ok(None) => return,
             Err(error) => {
-                return tracing::error!(%error, "the record of a share group's state cannot be read");
+                return tracing::error!(%error, "failed to decode share-partition state record; record skipped");
             }
         };
         let Some(index) = PartitionIndex::new(key.partition) else { return };
@@ -131,7 +133,7 @@ impl Machine for StatesOf {
         states.insert(key, state);
     }
 
-    /// A topic may have been deleted while nobody led this partition.
+    /// Deletes the states of topics that were deleted while this partition had no leader.
     fn loaded(home: &Home, shard: &Shard, _now: Now) {
         let image = shard.view.image();
         home.forget_where(shard, |topic| image.topic(topic).is_none());
@@ -157,7 +159,7 @@ impl Machine for StatesOf {
                 done
             }
         };
-        // The caller is gone; drop the reply.
+        // Sending fails only if the request was cancelled.
         let _heard = done.map(|done| done.send(outcome));
     }
 
@@ -169,11 +171,12 @@ impl Machine for StatesOf {
 }
 
 impl Home {
-    /// What is written of a group and a partition, and the epoch of that. Who asks as the partition's leader is the only one
-    /// that may write from now on; -1 asks as nobody.
+    /// Returns the stored snapshot and its state epoch. A read by a partition leader fences all
+    /// earlier leader epochs; a `leader_epoch` of -1 reads without fencing.
     ///
     /// # Errors
-    /// There is a newer leader, or a write is under way that this one would undo.
+    /// `FencedLeaderEpoch` if there is a newer leader, or `CoordinatorLoadInProgress` while a write
+    /// is pending that the reader would overwrite.
     pub(crate) fn read(
         &self,
         key: &Key,
@@ -195,10 +198,12 @@ impl Home {
         Ok((state.kept.clone(), state.epoch))
     }
 
-    /// Writes a state down. `leader_epoch` -1 sets it by hand, and its epoch rises.
+    /// Writes a snapshot. A `leader_epoch` of -1 marks an administrative write, which increments
+    /// the state epoch.
     ///
     /// # Errors
-    /// Somebody else leads the partition by now, or the state was set by hand.
+    /// `FencedLeaderEpoch` if there is a newer leader, or `FencedStateEpoch` if an administrator
+    /// has reset or deleted the state.
     pub(crate) fn keep(
         &self,
         shard: &Shard,
@@ -211,13 +216,14 @@ impl Home {
         {
             let mut states = self.machine.states.borrow_mut();
             if leader_epoch >= 0 && !states.contains_key(&key) {
-                // It was deleted since the leader read it.
+                // The state was deleted after the leader read it.
                 return Err(ErrorCode::FencedStateEpoch);
             }
             let state = states.entry(key.clone()).or_default();
             if leader_epoch < 0 {
                 if state.created_ms == 0 {
-                    // A leader may still have an epoch of a state that was deleted. Each of those took a record of this log.
+                    // A leader may still hold the epoch of a deleted state. Each earlier epoch took
+                    // a record in this log, so start from the log end offset.
                     let records = self.partition.log.log_end_offset().get();
                     state.epoch = i32::try_from(records % (1 << 30)).unwrap_or(0);
                 }
@@ -253,7 +259,7 @@ impl Home {
         Ok(answer)
     }
 
-    /// Forgets a state.
+    /// Deletes a state by writing a tombstone.
     pub(crate) fn forget(&self, shard: &Shard, key: Key, done: Option<Done>) {
         let mut lines = Records::default();
         match lines.tombstone(&RecordKey(key.record())) {
@@ -264,14 +270,14 @@ impl Home {
                 }
                 self.write(shard, lines, Then::Forgotten(key, done));
             }
-            // Then none was written, either.
+            // A key that cannot be encoded was never written.
             Err(_too_long) => {
                 let _heard = done.map(|done| done.send(Ok(())));
             }
         }
     }
 
-    /// A topic is gone, and all that groups knew of it.
+    /// Deletes all states of a deleted topic.
     pub(crate) fn forget_topic(&self, shard: &Shard, topic: TopicId) {
         self.forget_where(shard, |one| one == topic);
     }
@@ -284,7 +290,7 @@ impl Home {
         gone.into_iter().for_each(|key| self.forget(shard, key, None));
     }
 
-    /// How many states are known.
+    /// Returns the number of stored states.
     pub(crate) fn len(&self) -> usize {
         self.machine.states.borrow().len()
     }

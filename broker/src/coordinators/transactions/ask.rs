@@ -1,4 +1,5 @@
-//! What clients, leaders and tools ask the coordinator of a transactional id.
+//! Routes requests from producers, partition leaders and admin clients to the transaction
+//! coordinator's shard.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,10 +15,12 @@ use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
 
-/// A producer begins: whoever used the id before it is fenced. `user` is whose limit its transactions count for.
+/// Handles InitProducerId, which fences any previous producer with this transactional ID. The ID's
+/// open transactions count against the limit of `user`.
 ///
 /// # Errors
-/// What Kafka answers.
+/// The ID or timeout is invalid, the ID limit is reached, the producer is fenced, a previous
+/// transaction is still completing, or the transaction coordinator is not available on this broker.
 pub(crate) async fn init(
     shard: &Rc<Shard>,
     id: &str,
@@ -46,10 +49,12 @@ pub(crate) async fn init(
     .await
 }
 
-/// The producer ends its transaction; gives the one that it goes on as. The verdict stands when this returns.
+/// Handles EndTxn, and returns the producer ID and epoch for the next transaction. The commit or
+/// abort decision is durable when this returns.
 ///
 /// # Errors
-/// What Kafka answers.
+/// The producer is unknown or fenced, the request conflicts with the transaction's state, or the
+/// transaction coordinator is not available on this broker.
 pub(crate) async fn end(shard: &Rc<Shard>, id: &str, request: End) -> Answer {
     let name = check_id(id)?;
     at_home(shard, id, move |there, home: Rc<Home>| async move {
@@ -61,13 +66,15 @@ pub(crate) async fn end(shard: &Rc<Shard>, id: &str, request: End) -> Answer {
     .await
 }
 
-/// Partitions join the producer's transaction; it begins if it is not open.
+/// Adds partitions to the producer's transaction, starting one if none is open.
 ///
-/// While the transaction before still gets its markers, which takes a moment, a producer that `waits` does it here: with an
-/// answer it would come back only after its whole backoff. Another broker must not: markers may stand behind its request.
+/// If `waits` is set and the previous transaction's markers are still being written, this waits
+/// briefly, because a client would retry only after its full backoff. Requests from other brokers
+/// must not wait: the markers may be queued behind them.
 ///
 /// # Errors
-/// What Kafka answers.
+/// The producer is unknown or fenced, the previous transaction is still completing, the limit of
+/// open transactions is reached, or the transaction coordinator is not available on this broker.
 pub(crate) async fn add(
     shard: &Rc<Shard>,
     id: &str,
@@ -95,17 +102,19 @@ pub(crate) async fn add(
             if answer != Err(ErrorCode::ConcurrentTransactions) || left.is_zero() {
                 return answer;
             }
-            // When the time is over, or nobody will tell any more, the machine says how things are.
+            // On a timeout or after the partition has closed, the next attempt returns the current
+            // state.
             let _told = there.world.timeout(left, home.until_settled(&name)).await;
         }
     })
     .await
 }
 
-/// Which of these partitions are in the producer's open transaction.
+/// Returns, for each of `partitions`, whether it is part of the producer's open transaction.
 ///
 /// # Errors
-/// What Kafka answers.
+/// The producer is unknown or fenced, a state change is in progress, or the transaction coordinator
+/// is not available on this broker.
 pub(crate) async fn verify(
     shard: &Rc<Shard>,
     id: &str,
@@ -128,7 +137,8 @@ fn places(partitions: Vec<(String, i32)>) -> Vec<Place> {
     partitions.into_iter().map(|(topic, index)| (Rc::from(topic), index)).collect()
 }
 
-/// Asks the machine of an id, with another producer id if it needs one, and waits for the answer.
+/// Runs `operation` on the ID's state machine, allocating a producer ID if it needs one, and waits
+/// for the response.
 async fn answered(
     shard: &Rc<Shard>,
     home: &Home,
@@ -155,7 +165,8 @@ async fn answered(
             }
             None => {
                 home.forget_asker(asker);
-                // A new id may be tidied away while it waits for its producer id; then it is asked for again.
+                // A new ID may be cleaned up while its producer ID is being allocated; the client
+                // then retries.
                 return Err(match fresh {
                     Some(_) => ErrorCode::ConcurrentTransactions,
                     None => ErrorCode::InvalidProducerIdMapping,
@@ -166,27 +177,27 @@ async fn answered(
     answer.await.map_err(|_closed| ErrorCode::NotCoordinator)?
 }
 
-/// A transactional id in a list.
+/// One entry of a ListTransactions response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listed {
     pub(crate) id: String,
     pub(crate) producer: i64,
     pub(crate) state: State,
-    /// When its open transaction began, in milliseconds since 1970, or -1.
+    /// When the open transaction started, in milliseconds since the Unix epoch, or -1.
     pub(crate) started_ms: i64,
 }
 
-/// Every transactional id of this broker.
+/// Lists all transactional IDs that this broker coordinates.
 ///
 /// # Errors
-/// Some are still being loaded.
+/// A partition of `__transaction_state` is still loading or was closed.
 pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
     let lists = at_all_homes::<TransactionsOf, _, _>(shard, |home| {
         let mut listed = Vec::new();
         home.machine.each(|id, it| {
             let facts = it.facts();
             if facts.producer < 0 {
-                // Its first record is being written.
+                // The ID's first record is still being written.
                 return;
             }
             let (producer, state) = (facts.producer, facts.state);
@@ -198,22 +209,22 @@ pub(crate) async fn list(shard: &Rc<Shard>) -> Result<Vec<Listed>, ErrorCode> {
     Ok(lists.await?.into_iter().flatten().collect())
 }
 
-/// A transactional id from near.
+/// A transactional ID as reported by DescribeTransactions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Described {
     pub(crate) state: State,
     pub(crate) producer: Producer,
     pub(crate) timeout_ms: i32,
-    /// When its open transaction began, in milliseconds since 1970, or -1.
+    /// When the open transaction started, in milliseconds since the Unix epoch, or -1.
     pub(crate) started_ms: i64,
-    /// What that writes to; once it has ended, what has no marker yet.
+    /// The transaction's partitions. After it has ended, only those that have no marker yet.
     pub(crate) partitions: Vec<(String, i32)>,
 }
 
-/// What is known of one transactional id.
+/// Describes one transactional ID.
 ///
 /// # Errors
-/// It is not known, or cannot be asked.
+/// The ID is empty or unknown, or its transaction coordinator is not available on this broker.
 pub(crate) async fn describe(shard: &Rc<Shard>, id: &str) -> Result<Described, ErrorCode> {
     let name = check_id(id)?;
     at_home(shard, id, move |_there, home: Rc<Home>| async move {

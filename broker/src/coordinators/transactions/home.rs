@@ -1,7 +1,8 @@
-//! One partition of `__transaction_state` that is led here, and the transactional ids that live in it.
+//! The transactional IDs of one `__transaction_state` partition that this shard leads.
 //!
-//! Their machines decide; here their actions are carried out: answers go to the clients that wait, records to the
-//! partition, markers to whoever leads what a transaction wrote to.
+//! Their state machines return actions, and this module performs them: it sends responses to
+//! waiting clients, writes records to the partition, and sends markers to the leaders of the
+//! transaction's partitions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -27,18 +28,19 @@ use crate::shard::Shard;
 use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
 
-/// An id that was named and never written is forgotten after so long: its client gave up, or comes again.
+/// Interval for removing IDs that were requested but never written. Their client has given up or
+/// will retry.
 const UNWRITTEN_KEPT: Duration = Duration::from_secs(60);
 
-/// What follows once a record is committed, or could not be written.
+/// The action to perform once a write has been committed or has failed.
 pub(crate) enum Then {
-    /// The machine of an id is told.
+    /// Report the outcome to the ID's state machine.
     Written(Rc<str>),
-    /// The id is gone.
+    /// Remove the ID.
     Forgotten(Rc<str>),
 }
 
-/// The key of a record: a transactional id.
+/// The key of a `__transaction_state` record: a transactional ID.
 pub(crate) struct Key<'a>(&'a str);
 
 impl writer::Key for Key<'_> {
@@ -47,13 +49,14 @@ impl writer::Key for Key<'_> {
     }
 }
 
-/// A transactional id and when it is woken.
+/// The state machine of a transactional ID, with its timer and limit accounting.
 struct Entry {
     transaction: Transaction,
     timer: Timer,
-    /// Those who wait until nothing is under way for it.
+    /// Notifies requests that are waiting for pending writes and markers to complete.
     settled: Option<Rc<Notify>>,
-    /// Who began with the id, if that was here and by name. Kafka's record has no place for it.
+    /// The open-transaction counter of the authenticated user that initialized the ID on this
+    /// broker, if any. Kafka's record format cannot store the user.
     user: Option<Tally>,
     open: Option<Open>,
     _slots: Counted,
@@ -78,7 +81,7 @@ impl Entry {
     }
 }
 
-/// The transactional ids of one partition, and the clients that wait for their answers.
+/// The transactional IDs of one partition, and their pending requests.
 pub(crate) struct TransactionsOf {
     pub(crate) settings: Rc<Settings>,
     ids: RefCell<BTreeMap<Rc<str>, Entry>>,
@@ -86,12 +89,12 @@ pub(crate) struct TransactionsOf {
     slots: Tally,
     waiting: RefCell<Map<Asker, OneSender<Answer>>>,
     next_asker: Cell<Asker>,
-    /// Transactions that have ended and whose markers nobody writes yet.
+    /// Ended transactions whose marker task has not started yet.
     ended: RefCell<VecDeque<(Rc<str>, Marks)>>,
     has_ended: Notify,
 }
 
-/// One partition of `__transaction_state` that is led here, with its transactional ids.
+/// A `__transaction_state` partition that this shard leads, with its transactional IDs.
 pub(crate) type Home = engine::Home<TransactionsOf>;
 
 impl TransactionsOf {
@@ -107,7 +110,7 @@ impl TransactionsOf {
         }
     }
 
-    /// How many ids are known.
+    /// Returns the number of transactional IDs.
     pub(crate) fn len(&self) -> usize {
         self.ids.borrow().len()
     }
@@ -117,13 +120,14 @@ impl TransactionsOf {
         self.slots.get()
     }
 
-    /// Looks at one id.
+    /// Runs a read-only closure on the state machine of `id`. Returns `None` if the ID is unknown
+    /// or was never written.
     pub(crate) fn look<T>(&self, id: &str, look: impl FnOnce(&Transaction) -> T) -> Option<T> {
         let ids = self.ids.borrow();
         ids.get(id).filter(|it| !it.transaction.is_unwritten()).map(|it| look(&it.transaction))
     }
 
-    /// Looks at every id.
+    /// Calls `visit` for every transactional ID, except those that were never written.
     pub(crate) fn each(&self, mut look: impl FnMut(&Rc<str>, &Transaction)) {
         let ids = self.ids.borrow();
         let written = ids.iter().filter(|(_, it)| !it.transaction.is_unwritten());
@@ -149,7 +153,7 @@ impl Machine for TransactionsOf {
             Ok(Some(id)) => id,
             Ok(None) => return,
             Err(error) => {
-                return tracing::error!(%error, "the key of a transaction's record cannot be read");
+                return tracing::error!(%error, "failed to decode transaction record key; record skipped");
             }
         };
         let Some(value) = value else {
@@ -162,15 +166,15 @@ impl Machine for TransactionsOf {
                 let entry = Entry::new(Transaction::restore(facts), self.slots.add(slots_of(id)));
                 self.ids.borrow_mut().insert(Rc::from(id), entry);
             }
-            Ok(None) => tracing::error!(id, "a transaction is in a state that is not known"),
-            Err(error) => tracing::error!(id, %error, "a transaction's record cannot be read"),
+            Ok(None) => tracing::error!(id, "transaction record has an unknown state; record skipped"),
+            Err(error) => tracing::error!(id, %error, "failed to decode transaction record; record skipped"),
         }
     }
 
     fn loaded(home: &Home, shard: &Shard, now: Now) {
         let ids: Vec<Rc<str>> = home.machine.ids.borrow().keys().map(Rc::clone).collect();
         for id in ids {
-            // It was there just now.
+            // The ID was just listed, so it exists.
             let _there = home.with(shard, &id, |it, out| it.resume(now, out));
         }
     }
@@ -182,7 +186,7 @@ impl Machine for TransactionsOf {
                 home.machine.ids.borrow_mut().remove(&id);
             }
             Then::Written(id) | Then::Forgotten(id) => {
-                // An id whose partition was given up has nobody who waits.
+                // If the ID is gone, no request is waiting for it.
                 let _there = home.with(shard, &id, |it, out| it.written(now, outcome, out));
             }
         }
@@ -195,16 +199,17 @@ impl Machine for TransactionsOf {
         if home.tick(shard, id, None) != Err(NeedsId) {
             return;
         }
-        // The last epoch of a producer that took too long: the next one must be known before.
+        // The timed-out producer is at its last epoch, so a new producer ID must be allocated
+        // before the abort.
         let (home, there, id) = (Rc::clone(home), Rc::clone(shard), Rc::clone(id));
         shard.world.spawn(TaskClass::Serve, async move {
             let fresh = there.producer_ids.next(&there).await;
             let now = there.now();
             match fresh {
-                // It has what it needs.
+                // With a producer ID supplied, `tick` cannot fail.
                 Ok(fresh) => drop(home.tick(&there, &id, Some(fresh.get()))),
                 Err(refusal) => {
-                    tracing::warn!(?id, %refusal, "a transaction cannot be aborted yet");
+                    tracing::warn!(?id, %refusal, "failed to allocate a producer ID to abort a timed-out transaction; retrying");
                     let _there = home.with(&there, &id, |it, _| it.put_off(now));
                 }
             }
@@ -216,7 +221,7 @@ impl Machine for TransactionsOf {
     }
 
     fn close(&self) {
-        // Clients whose sender is dropped are told to look for the coordinator elsewhere.
+        // Dropping the senders fails the pending requests with `NotCoordinator`.
         self.waiting.borrow_mut().clear();
         self.ids.borrow_mut().values_mut().for_each(|entry| entry.open = None);
         self.has_ended.notify_all();
@@ -224,7 +229,7 @@ impl Machine for TransactionsOf {
 }
 
 impl Home {
-    /// Somebody who will wait for an answer.
+    /// Registers a pending request, and returns its ID and the receiver for its response.
     pub(crate) fn await_answer(&self) -> (Asker, OneReceiver<Answer>) {
         let (sender, receiver) = oneshot();
         let asker = self.machine.next_asker.get();
@@ -233,7 +238,7 @@ impl Home {
         (asker, receiver)
     }
 
-    /// Nobody waits for that answer any more.
+    /// Unregisters a pending request that no longer needs a response.
     pub(crate) fn forget_asker(&self, asker: Asker) {
         self.machine.waiting.borrow_mut().remove(&asker);
     }
@@ -264,7 +269,7 @@ impl Home {
         }
     }
 
-    /// From now on the transactions of an id count as a user's, or as nobody's.
+    /// Sets the user whose limit the ID's future transactions count against, if any.
     pub(crate) fn set_user(&self, shard: &Shard, id: &str, user: Option<String>) {
         if let Some(entry) = self.machine.ids.borrow_mut().get_mut(id) {
             entry.user = user.map(|user| shard.transactions.open.of(user));
@@ -292,7 +297,8 @@ impl Home {
         shard.transactions.open.exceeded(entry.user.as_ref(), settings)
     }
 
-    /// Has the machine of an id do something, and carries out what follows. `None`: there is no such id.
+    /// Runs `work` on the state machine of `id` and performs the resulting actions. Returns `None`
+    /// if the ID does not exist.
     pub(crate) fn with<T>(
         &self,
         shard: &Shard,
@@ -326,7 +332,7 @@ impl Home {
             match action {
                 Action::Tell(asker, answer) => {
                     let sender = self.machine.waiting.borrow_mut().remove(&asker);
-                    // The caller is gone; drop the reply.
+                    // Sending fails only if the request was cancelled.
                     let _heard = sender.map(|sender| sender.send(answer));
                 }
                 Action::Write(value) => self.write_value(shard, &id, &value),
@@ -339,7 +345,8 @@ impl Home {
         Some(given)
     }
 
-    /// Waits until nothing is under way for an id. It may wait longer, if the id is gone or the partition is given up.
+    /// Waits until the ID has no pending write or markers. May never complete if the ID is removed
+    /// or the partition is closed, so callers need a timeout.
     pub(crate) async fn until_settled(&self, id: &str) {
         let settled = {
             let mut ids = self.machine.ids.borrow_mut();
@@ -351,7 +358,7 @@ impl Home {
         settled.notified().await;
     }
 
-    /// Has the machine of an id look at the time.
+    /// Processes the expired deadlines of `id`, which aborts a timed-out transaction.
     fn tick(&self, shard: &Shard, id: &Rc<str>, fresh: Option<i64>) -> Result<(), NeedsId> {
         let now = shard.now();
         let ticked = self.with(shard, id, |it, out| it.tick(now, fresh, out));
@@ -377,8 +384,8 @@ impl Home {
         }
     }
 
-    /// Sees to it that partitions get their markers, those of each transaction beside all others: a partition that cannot
-    /// have one now holds up nobody else.
+    /// Spawns one marker task per ended transaction, so that an unavailable partition does not
+    /// delay other transactions.
     async fn send_markers(self: &Rc<Self>, shard: &Rc<Shard>) {
         while !self.is_closed() {
             let more = self.machine.has_ended.notified();
@@ -394,13 +401,13 @@ impl Home {
         }
     }
 
-    /// Forgets ids that nobody has used for long, until the partition is given up.
+    /// Periodically deletes expired transactional IDs until the partition is closed.
     async fn forget_old_ids(&self, shard: &Rc<Shard>) {
         let settings = &self.machine.settings;
         let mut checked = shard.world.now();
         loop {
             let nap = settings.check_every.min(UNWRITTEN_KEPT);
-            // Closing the partition does not end the sleep; the broker's stop does.
+            // Stopping the broker interrupts the sleep; closing the partition does not.
             if shard.world.timeout(nap, shard.world.stopping()).await.is_ok() || self.is_closed() {
                 return;
             }
@@ -428,7 +435,7 @@ impl Home {
         }
         for id in old {
             let mut records = Records::default();
-            records.tombstone(&Key(&id)).expect("a name that a record carried");
+            records.tombstone(&Key(&id)).expect("a stored transactional ID fits a record");
             self.write(shard, records, Then::Forgotten(id));
         }
     }

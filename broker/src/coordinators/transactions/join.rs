@@ -1,5 +1,6 @@
-//! Before a producer's first batch of a transaction is appended to a partition, the transaction's coordinator is asked: does
-//! the partition belong to it, or, from a client that leaves that to brokers, may it join?
+//! Transaction verification on the partition leader (KIP-890). Before a transaction's first batch
+//! is appended to a partition, the leader has the transaction coordinator verify that the partition
+//! is in the transaction or, with transaction version 2, add it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,24 +17,26 @@ use crate::partitions::partition::{Joiner, Partition};
 use crate::partitions::scatter;
 use crate::shard::{Shard, settings};
 
-/// Markers take about so long. Another broker that coordinates the transaction is asked again after this, then less and less often.
+/// The initial backoff after `ConcurrentTransactions`, about the time that markers take to write.
+/// It doubles with each retry.
 const SOON: Duration = Duration::from_millis(1);
 
-/// What a producer is about to write to one partition.
+/// A batch that a producer is about to append to one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct Batch {
     pub(crate) partition: TopicPartition,
     /// The topic's name.
     pub(crate) topic: Rc<str>,
-    /// The number of its first record, or -1.
+    /// The sequence number of the batch's first record, or -1.
     pub(crate) sequence: i32,
 }
 
-/// Has partitions join the producer's transaction before it writes to them: by themselves if the client speaks `version` 2,
-/// else it must have said so before. Says which may be written to.
+/// Adds the batches' partitions to the producer's transaction if `version` is 2 or higher;
+/// otherwise verifies that the client has added them. Returns, for each batch, whether it may be
+/// appended.
 ///
-/// While the markers of the producer's last transaction are on their way it has to wait a little, and does so here rather than
-/// at the client (KIP-890).
+/// While the markers of the producer's previous transaction are being written, this retries on the
+/// broker rather than making the client back off (KIP-890).
 pub(crate) async fn join(
     shard: &Rc<Shard>,
     id: &str,
@@ -98,7 +101,8 @@ async fn try_to_join(
     outcomes
 }
 
-/// What a partition is told of the coordinator's answer.
+/// The transaction coordinator's result for one partition, with the verification guard it applies
+/// to.
 struct Heard {
     joiner: Joiner,
     guard: u64,
@@ -124,7 +128,7 @@ fn verifies(shard: &Shard) -> bool {
     settings::layers(shard, &image).flag("transaction.partition.verification.enable")
 }
 
-/// Asks the coordinator once, wherever it is.
+/// Sends one request to the transaction coordinator, on this broker or another.
 async fn ask(
     shard: &Rc<Shard>,
     id: &str,
@@ -155,7 +159,7 @@ async fn ask(
     }
 }
 
-/// What is said of a partition that was looked for in a transaction.
+/// Converts the result of a partition's verification to its error code.
 pub(crate) fn belongs(is_there: bool) -> Result<(), ErrorCode> {
     if is_there { Ok(()) } else { Err(ErrorCode::TransactionAbortable) }
 }

@@ -1,4 +1,5 @@
-//! Telling partitions how a transaction ended, until each of them has it on every replica that counts.
+//! Writes a transaction's markers to its partitions, retrying until all in-sync replicas of each
+//! have the marker.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -19,20 +20,21 @@ use crate::partitions::append::until_committed;
 use crate::partitions::scatter;
 use crate::shard::{LocalFuture, Shard};
 
-/// Between two tries for partitions that cannot have their marker now, at the least and at the most.
+/// The initial and the maximum backoff between attempts to write markers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long other replicas may take in one try.
+/// Timeout for replicating a marker in one attempt.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
 
-/// What became of a marker.
+/// The result of writing one marker.
 type Outcome = Result<(), ErrorCode>;
 
-/// Writes all markers of a transaction, however long it takes, and tells its machine.
+/// Writes all markers of a transaction, retrying indefinitely, and reports progress to its state
+/// machine.
 pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, marks: Marks) {
     let producer = ProducerId::new(marks.producer.id).zip(ProducerEpoch::new(marks.producer.epoch));
     let Some((producer, epoch)) = producer else {
-        return tracing::error!(?id, "a transaction without a producer");
+        return tracing::error!(?id, "transaction has no valid producer ID or epoch; markers not written");
     };
     let end = TransactionEnd {
         producer,
@@ -46,14 +48,16 @@ pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, mark
     loop {
         let outcomes = write_once(shard, end, &left).await;
         if home.is_closed() {
-            // Whoever leads the partition now reads the verdict, and goes on.
+            // The new transaction coordinator replays the decision and writes the remaining
+            // markers.
             return;
         }
         let mut done = Vec::new();
         let mut again = Vec::new();
         for (place, outcome) in left.into_iter().zip(outcomes) {
             match outcome {
-                // Somebody newer speaks for the producer there.
+                // The partition has seen a newer producer or coordinator epoch, so this marker is
+                // obsolete.
                 Ok(())
                 | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced) => {
                     done.push(place);
@@ -61,7 +65,7 @@ pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, mark
                 Err(_) => again.push(place),
             }
         }
-        // An id is not forgotten while it waits for markers.
+        // An ID is never deleted while it has pending markers.
         let _there = home.with(shard, id, |it, out| it.marked(shard.now(), &done, out));
         if again.is_empty() {
             return;
@@ -73,10 +77,11 @@ pub(super) async fn write_all(home: &Home, shard: &Rc<Shard>, id: &Rc<str>, mark
     }
 }
 
-/// Asks all leaders once, side by side.
+/// Sends the markers to all partition leaders concurrently, once.
 async fn write_once(shard: &Rc<Shard>, end: TransactionEnd, places: &[Place]) -> Vec<Outcome> {
     let image = shard.view.image();
-    // A topic that is gone needs no marker. It was known when it joined.
+    // A topic that is missing has been deleted, since it existed when it was added. It needs no
+    // marker.
     let mut outcomes: Vec<Outcome> = vec![Ok(()); places.len()];
     let mut by_leader: BTreeMap<BrokerId, Vec<(usize, TopicPartition)>> = BTreeMap::new();
     for (slot, (topic, index)) in places.iter().enumerate() {
@@ -110,7 +115,7 @@ async fn write_once(shard: &Rc<Shard>, end: TransactionEnd, places: &[Place]) ->
     outcomes
 }
 
-/// Runs futures side by side, and gives what each gives.
+/// Runs futures concurrently and returns their outputs in order.
 async fn all<T>(mut running: Vec<LocalFuture<T>>) -> Vec<T> {
     let mut given: Vec<Option<T>> = running.iter().map(|_| None).collect();
     std::future::poll_fn(|context| {
@@ -128,7 +133,7 @@ async fn all<T>(mut running: Vec<LocalFuture<T>>) -> Vec<T> {
     given.into_iter().flatten().collect()
 }
 
-/// Asks another broker to write markers.
+/// Sends a WriteTxnMarkers request to another broker.
 async fn write_there(
     shard: &Rc<Shard>,
     leader: BrokerId,
@@ -160,14 +165,15 @@ async fn write_there(
         codes.collect::<Vec<Outcome>>()
     });
     match asked.await {
-        // They come in the order of the request.
+        // The results are in request order.
         Ok(told) if told.len() == places.len() => told,
         Ok(_) => vec![Err(ErrorCode::UnknownServerError); places.len()],
         Err(code) => vec![Err(code); places.len()],
     }
 }
 
-/// Writes markers into partitions that this broker leads; each is on every replica that counts when this returns.
+/// Writes markers to partitions that this broker leads. A successful outcome means that all in-sync
+/// replicas have the marker.
 pub(crate) async fn write_here(
     shard: &Rc<Shard>,
     end: TransactionEnd,
@@ -186,7 +192,7 @@ pub(crate) async fn write_here(
         let asked: LocalFuture<_> = Box::pin(async move {
             let (slots, ids): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
             let told = there.on(home, move |there: Rc<Shard>| async move {
-                // All are appended before the first is waited for: they share one write of the journal.
+                // Append all markers before awaiting any, so that they share one journal write.
                 let begun: Vec<_> = ids.into_iter().map(|id| begin(&there, id, end)).collect();
                 let mut told = Vec::with_capacity(begun.len());
                 for one in begun {
@@ -206,14 +212,15 @@ pub(crate) async fn write_here(
     outcomes
 }
 
-/// Appends a marker on the shard that owns the partition; what it gives ends when the marker is committed.
+/// Appends a marker on the shard that owns the partition. The returned future completes when the
+/// marker is committed.
 fn begin(shard: &Rc<Shard>, id: TopicPartition, end: TransactionEnd) -> LocalFuture<Outcome> {
     let Some(partition) = shard.partition(id) else {
         return Box::pin(ready(Err(shard.view.absent(id))));
     };
     let image = shard.view.image();
     if image.topic(id.topic).is_some_and(|topic| *topic.name == *groups::TOPIC) {
-        // The groups there must hear of it in the order of their records.
+        // The group coordinator must apply the marker in order with its other records.
         return match shard.groups.end_transaction(shard, id.index, end) {
             Ok(answer) => {
                 Box::pin(async move { answer.await.map_err(|_closed| ErrorCode::NotCoordinator)? })

@@ -1,5 +1,6 @@
-//! How many transactions are open on a shard, and whose they are. Each keeps readers of committed records waiting, so there are
-//! limits (S23): one for all together, and one for each user, who cannot take the room of all others then.
+//! Counts the open transactions of a shard, in total and per user. Each one blocks `read_committed`
+//! consumers, so both counts are limited (S23); the per-user limit keeps one user from using up the
+//! total.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,14 +39,14 @@ impl Drop for Counted {
     }
 }
 
-/// Held for as long as a transaction is open.
+/// A guard that is held while a transaction is open.
 #[derive(Debug)]
 pub(super) struct Open {
     _among_all: Counted,
     _of_user: Option<Counted>,
 }
 
-/// See the module.
+/// The open-transaction counters of one shard. See the module documentation.
 #[derive(Debug, Default)]
 pub(super) struct OpenTransactions {
     all: Tally,
@@ -57,7 +58,7 @@ impl OpenTransactions {
         self.all.0.get()
     }
 
-    /// Those of a user, by name.
+    /// Returns the counter of `user`, creating it if necessary.
     pub(super) fn of(&self, user: String) -> Tally {
         self.users.borrow_mut().entry(user).or_default().clone()
     }
@@ -70,12 +71,13 @@ impl OpenTransactions {
         (user?.get() >= settings.open_per_user_max).then_some(Limit::OpenTransactionsPerUser)
     }
 
-    /// Counts one, with or without room: what another coordinator has let begin is open all the same.
+    /// Counts an open transaction regardless of the limits, because a previous transaction
+    /// coordinator may have admitted it.
     pub(super) fn open(&self, user: Option<&Tally>) -> Open {
         Open { _among_all: self.all.count(), _of_user: user.map(Tally::count) }
     }
 
-    /// Forgets the users who have no transactional id any more.
+    /// Drops the counters of users that no longer have a transactional ID.
     pub(super) fn forget_unused(&self) {
         self.users.borrow_mut().retain(|_, tally| Rc::strong_count(&tally.0) > 1);
     }

@@ -1,4 +1,4 @@
-//! The broker's settings about transactions, read once.
+//! The transaction coordinator's configuration, read once at startup.
 
 use std::time::Duration;
 
@@ -7,20 +7,22 @@ use metadata::config::Layers;
 
 use crate::config::BrokerConfig;
 
-/// What counts for every transactional id.
+/// Configuration that applies to all transactional IDs.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The longest time that a producer may ask for.
+    /// The maximum transaction timeout that a producer may request (`transaction.max.timeout.ms`).
     pub(crate) timeout_ms_max: i32,
-    /// An id that was not used for so long is forgotten.
+    /// A transactional ID that is unused for this long is deleted.
     pub(crate) expiration_ms: i64,
-    /// How often those are looked for.
+    /// The interval between checks for expired transactional IDs.
     pub(crate) check_every: Duration,
-    /// While the last transaction of a producer is not quite over, a partition that joins is tried again so often,
+    /// The backoff between attempts to add a partition while the producer's previous transaction is
+    /// completing.
     pub(crate) join_again: Duration,
-    /// and for so long.
+    /// How long those attempts to add a partition continue in total.
     pub(crate) join_patience: Duration,
-    /// What `__transaction_state` is created with.
+    /// The partition count, replication factor, minimum ISR and segment size with which
+    /// `__transaction_state` is created.
     pub(crate) topic_partitions: i32,
     pub(crate) topic_replicas: i16,
     pub(crate) topic_in_sync_min: i16,
@@ -31,7 +33,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// What the broker was started with.
+    /// Reads the settings from the broker's static configuration.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
         let image = Image::new();
         let layers = Layers::new(&image, config.broker_id, &config.kafka_settings);

@@ -1,4 +1,4 @@
-//! Questions about one partition's past: times, epochs, producers.
+//! Lookups in a partition's log, by timestamp and by leader epoch.
 
 use protocol::{ErrorCode, LeaderEpoch, Offset};
 use storage::ReadError;
@@ -7,10 +7,11 @@ use super::Partition;
 use crate::partitions::read::visible::read_code;
 
 impl Partition {
-    /// The first record whose timestamp is not below `timestamp`, and its timestamp.
+    /// Returns the offset and timestamp of the first record with a timestamp at or after
+    /// `timestamp`.
     ///
     /// # Errors
-    /// The log cannot be read there.
+    /// Fails if the log cannot be read.
     pub(crate) async fn offset_for_time(
         &self,
         timestamp: i64,
@@ -20,10 +21,10 @@ impl Partition {
         Ok(found.map(|found| (found.offset, found.timestamp)))
     }
 
-    /// The first record that has the largest timestamp of all, and that timestamp.
+    /// Returns the offset and timestamp of the first record with the largest timestamp.
     ///
     /// # Errors
-    /// The log cannot be read there.
+    /// Fails if the log cannot be read.
     pub(crate) async fn max_timestamp(&self) -> Result<Option<(Offset, i64)>, ErrorCode> {
         match self.log.max_timestamp() {
             Some((timestamp, _batch)) => self.offset_for_time(timestamp).await,
@@ -31,8 +32,8 @@ impl Partition {
         }
     }
 
-    /// The largest epoch not above `epoch` that wrote here, and the offset where it ended. `None` for an epoch that
-    /// is still to come and for one before the log's memory.
+    /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset.
+    /// Returns `None` for a future epoch or one older than the log's epoch history.
     pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         if epoch > self.epoch() {
             return None;

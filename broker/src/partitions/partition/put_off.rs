@@ -1,12 +1,15 @@
-//! Batches that were refused for the moment, and those that came behind them.
+//! Tracks batches recently rejected with a retriable error, so that the batches sent after them are
+//! rejected in the same way.
 //!
-//! A producer has several requests under way. If one is refused for the moment (no leader yet, too few replicas) and the
-//! next arrives when all is well again, its sequence number has a gap that is nobody's fault. For some seconds a batch behind
-//! a gap is refused in the same way, and both come again in order. Told of the gap, librdkafka would take a new producer epoch
-//! for all partitions, and repeat what some of them have already.
+//! A producer has several requests in flight. If one gets a retriable error (no leader yet, not
+//! enough replicas) and the next arrives after the condition has cleared, the second has a sequence
+//! gap although the producer did nothing wrong. For a few seconds such a batch gets the same
+//! retriable error, so that both are retried in order. Given `OUT_OF_ORDER_SEQUENCE_NUMBER`,
+//! librdkafka would bump its producer epoch for all partitions and resend batches that some of them
+//! already have.
 //!
-//! Where nothing is known of the producer any number is right, so that it cannot be told whether something is missing: then
-//! the lowest number that was refused is the one to go on with, as soon as it comes again.
+//! For a producer unknown to the log any sequence number is valid, so gaps cannot be detected. The
+//! lowest rejected sequence number is then accepted as soon as it is retried.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,26 +18,29 @@ use std::time::Duration;
 use protocol::ErrorCode;
 use runtime::Nanos;
 
-/// How long after a client was told to come again requests still arrive that it sent before it heard of that.
+/// How long after a rejection the requests that the client sent before receiving it may still
+/// arrive.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// Unknown producers that are told apart. Those beyond wait until the time is over.
+/// Maximum number of unknown producers tracked individually. Further producers are rejected until
+/// the window ends.
 const PRODUCERS_MAX: usize = 100;
 
-/// See the module.
+/// Retriable rejections of a partition's batches within the last `REJECTION_WINDOW`.
 #[derive(Debug, Default)]
 pub(super) struct PutOff(RefCell<Option<Lately>>);
 
 #[derive(Debug)]
 struct Lately {
-    /// The last refusal, and how it was worded.
+    /// The time and error code of the last rejection.
     at: Nanos,
     code: ErrorCode,
-    /// The lowest sequence number of each producer that was refused.
+    /// The lowest rejected sequence number of each producer.
     lowest: BTreeMap<i64, i32>,
 }
 
 impl PutOff {
-    /// A client is told to come again, with the batch of that producer and sequence number if it was idempotent.
+    /// Records a retriable rejection. `batch` is the producer id and base sequence, if the batch
+    /// was idempotent.
     pub(super) fn note(&self, now: Nanos, code: ErrorCode, batch: Option<(i64, i32)>) {
         let mut lately = self.0.borrow_mut();
         let fresh = || Lately { at: now, code, lowest: BTreeMap::new() };
@@ -45,19 +51,21 @@ impl PutOff {
         }
     }
 
-    /// Whether nobody was told to come again for a while, as far as is known without the time.
+    /// Returns true if no rejection is recorded. Does not check the clock, so an expired window
+    /// still counts.
     pub(super) fn is_over(&self) -> bool {
         self.0.borrow().is_none()
     }
 
-    /// What a batch behind a gap is refused with, if what is missing may still come.
+    /// Returns the error code for a batch after a sequence gap, if the missing batch may still be
+    /// retried.
     pub(super) fn code(&self, now: Nanos) -> Option<ErrorCode> {
         let mut lately = self.0.borrow_mut();
         lately.take_if(|lately| now.since(lately.at) >= WAIT_MAX);
         lately.as_ref().map(|lately| lately.code)
     }
 
-    /// The same for a batch of a producer of which nothing is known.
+    /// Like [`Self::code`], for a batch of a producer that is unknown to the log.
     pub(super) fn code_for_unknown(
         &self,
         now: Nanos,
@@ -65,14 +73,15 @@ impl PutOff {
     ) -> Option<ErrorCode> {
         let code = self.code(now)?;
         let mut lately = self.0.borrow_mut();
-        // A producer begins with 0: nothing can be missing before that.
+        // A producer starts at sequence 0, so no batch can be missing before it.
         let waits = sequence != 0 && lately.as_mut()?.refuses(producer, sequence);
         waits.then_some(code)
     }
 }
 
 impl Lately {
-    /// Takes note of a batch that is to be refused, unless it is the one that the producer has to go on with.
+    /// Records a batch and returns true if it must be rejected. Only a retry of the producer's
+    /// lowest rejected sequence is accepted.
     fn refuses(&mut self, producer: i64, sequence: i32) -> bool {
         if self.lowest.len() >= PRODUCERS_MAX && !self.lowest.contains_key(&producer) {
             return true;
@@ -101,11 +110,11 @@ mod tests {
         put_off.note(at(10), TOLD, Some((1, 0)));
         assert!(!put_off.is_over());
         assert_eq!(put_off.code(at(20)), Some(TOLD));
-        // The batch behind it, twice; then the one that was refused.
+        // The following batch arrives twice, then the rejected batch is retried.
         assert_eq!(put_off.code_for_unknown(at(20), (1, 5)), Some(TOLD));
         assert_eq!(put_off.code_for_unknown(at(30), (1, 5)), Some(TOLD));
         assert_eq!(put_off.code_for_unknown(at(40), (1, 0)), None);
-        // Nothing that comes now can have been sent before the client heard of it.
+        // After the window, no request can predate the client's receipt of the rejection.
         assert_eq!(put_off.code(at(3_009)), Some(TOLD));
         assert_eq!(put_off.code(at(3_010)), None);
         assert!(put_off.is_over());
@@ -114,7 +123,7 @@ mod tests {
     #[test]
     fn a_producer_that_was_forgotten_goes_on_with_the_first_number_that_comes_again() {
         let put_off = PutOff::default();
-        // Whoever led before may have refused something that is not known here.
+        // The previous leader may have rejected a batch that this broker never saw.
         put_off.note(at(10), TOLD, None);
         for sequence in [25, 20, 30] {
             assert_eq!(put_off.code_for_unknown(at(20), (1, sequence)), Some(TOLD));

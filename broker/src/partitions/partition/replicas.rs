@@ -1,13 +1,14 @@
-//! What the leader of a partition with several replicas keeps: the high watermark and who waits for it, and the
-//! connections over which followers copy.
+//! Leader-side state of a partition with several replicas: the high watermark, its waiters, and the
+//! followers' replication connections.
 //!
-//! A partition that has one replica has none of this: its high watermark is its log's durable offset.
+//! A partition with one replica has none of this state: its high watermark is its log's durable
+//! offset.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use metadata::image::Partition as Placed;
+use metadata::image::Partition as PartitionMetadata;
 use metadata::record::BrokerState;
 use protocol::{ErrorCode, Offset};
 use runtime::Nanos;
@@ -22,15 +23,15 @@ use crate::shard::Shard;
 
 pub(super) struct Replicas {
     leader: RefCell<Leader>,
-    /// The leader's, so that reading it costs nothing.
+    /// A copy of the leader state machine's high watermark, for cheap reads.
     high_watermark: Cell<i64>,
-    /// The high watermark rose, or this broker leads no more.
+    /// Notified when the high watermark advances or this broker stops leading.
     changed: Notify,
-    /// Connections that copy from here.
+    /// The follower connections that replicate this partition.
     feeds: RefCell<Vec<Weak<Feed>>>,
 }
 
-/// Told by the log. It must not keep the partition, which keeps the log.
+/// Receives the log's notifications. Holds a weak reference, because the partition owns the log.
 struct Watcher(Weak<Partition>);
 
 impl Watch for Watcher {
@@ -48,8 +49,8 @@ impl Watch for Watcher {
 }
 
 impl Partition {
-    /// Takes in who holds the partition and who is in sync, as the cluster has decided for this leader epoch.
-    pub(crate) fn seat(self: &Rc<Self>, shard: &Shard, placed: &Placed) {
+    /// Applies the replica assignment and ISR that the controller decided for this leader epoch.
+    pub(crate) fn seat(self: &Rc<Self>, shard: &Shard, placed: &PartitionMetadata) {
         if placed.replicas.len() <= 1 && self.replicas.get().is_none() {
             return;
         }
@@ -60,7 +61,8 @@ impl Partition {
             in_sync_min: placed.in_sync_min(self.config().min_insync_replicas),
         };
         if self.replicas.get().is_none() {
-            // Alone until now, or new to it: then the log knows as much as this broker heard when it followed.
+            // If this was the only replica, everything durable is committed. A new leader starts
+            // from the high watermark that it received as a follower.
             let known = if self.was_alone.get() {
                 self.log.durable_offset()
             } else {
@@ -68,7 +70,7 @@ impl Partition {
             };
             let us = (shard.node.broker_id, self.epoch());
             let now = shard.world.now();
-            // Whoever came before was sent away.
+            // Producers that arrived before this broker became leader were rejected.
             self.put_off.note(now, ErrorCode::NotLeaderOrFollower, None);
             let leader = Leader::new(now, us, agreed.clone(), &self.log, known);
             self.log.note_high_watermark(known);
@@ -78,7 +80,7 @@ impl Partition {
                 changed: Notify::new(),
                 feeds: RefCell::default(),
             };
-            // Nobody else sets it.
+            // Cannot fail: the cell is set only here.
             drop(self.replicas.set(replicas));
             self.log.watch(Some(Rc::new(Watcher(Rc::downgrade(self)))));
         }
@@ -88,7 +90,7 @@ impl Partition {
         self.advance();
     }
 
-    /// Raises the high watermark as far as the replicas allow.
+    /// Advances the high watermark as far as the in-sync replicas allow.
     fn advance(&self) {
         let Some(replicas) = self.replicas.get() else { return };
         let durable = self.log.durable_offset();
@@ -98,8 +100,8 @@ impl Partition {
         }
         let committed = leader.high_watermark();
         drop(leader);
-        debug_assert!(committed.get() > replicas.high_watermark.get(), "it rises only");
-        debug_assert!(committed <= self.log.log_end_offset(), "committed before it came");
+        debug_assert!(committed.get() > replicas.high_watermark.get(), "the high watermark only increases");
+        debug_assert!(committed <= self.log.log_end_offset(), "the high watermark is beyond the log end offset");
         replicas.high_watermark.set(committed.get());
         self.log.note_high_watermark(committed);
         replicas.changed.notify_all();
@@ -115,15 +117,15 @@ impl Partition {
         });
     }
 
-    /// The log starts later now: followers take that over.
+    /// Notifies the followers that the log start offset has advanced.
     pub(crate) fn was_trimmed(&self) {
         self.each_feed(|feed| feed.has_news(self.id));
     }
 
-    /// A follower says where it stands. From now on `feed` is told what is new here.
+    /// Records a follower's reported position and subscribes `feed` to this partition's changes.
     ///
     /// # Errors
-    /// Why it cannot copy from here now.
+    /// Returns the error code for the follower if it cannot replicate from this broker now.
     pub(crate) fn heard(
         &self,
         now: Nanos,
@@ -143,7 +145,8 @@ impl Partition {
         Ok(standing)
     }
 
-    /// The in-sync set to ask the controller for, if it should be another one. A follower may be behind for `patience`.
+    /// Returns the ISR change to request from the controller, if one is needed. `timeout` is the
+    /// maximum time that a follower may lag.
     pub(crate) fn request(&self, shard: &Shard, patience: Duration) -> Option<IsrRequest> {
         let replicas = self.replicas.get().filter(|_| !self.resigned.get())?;
         let (now, image) = (shard.world.now(), shard.view.image());
@@ -155,12 +158,12 @@ impl Partition {
         replicas.leader.borrow_mut().request(now, self.log.log_end_offset(), patience, serves)
     }
 
-    /// Whether it is still to be found out what became of `request`.
+    /// Returns true if the outcome of `request` is still unknown.
     pub(crate) fn is_pending(&self, request: &IsrRequest) -> bool {
         self.replicas.get().is_some_and(|replicas| replicas.leader.borrow().awaits(request))
     }
 
-    /// The controller refused `request`.
+    /// Handles the controller's rejection of `request`.
     pub(crate) fn refused(&self, now: Nanos, request: &IsrRequest, code: ErrorCode) {
         if self.is_pending(request)
             && let Some(replicas) = self.replicas.get()
@@ -170,17 +173,19 @@ impl Partition {
         }
     }
 
-    /// Whether enough replicas are in sync for records to be committed.
+    /// Returns true if the ISR is large enough for records to be committed.
     pub(crate) fn has_enough(&self) -> bool {
         self.replicas.get().is_none_or(|replicas| replicas.leader.borrow().has_enough())
     }
 
-    /// Whether the high watermark is as high as any that an earlier leader told (KIP-207).
+    /// Returns true if the high watermark is at least as high as any that a previous leader exposed
+    /// (KIP-207).
     pub(crate) fn is_current(&self) -> bool {
         self.replicas.get().is_none_or(|replicas| replicas.leader.borrow().is_current())
     }
 
-    /// Everything below it is on every in-sync replica's disk; readers see no further.
+    /// The high watermark. Every in-sync replica has the records below it on disk, and consumers
+    /// read only those.
     pub(crate) fn high_watermark(&self) -> i64 {
         match self.replicas.get() {
             None => self.log.durable_offset().get(),
@@ -188,8 +193,9 @@ impl Partition {
         }
     }
 
-    /// Waits until [`Self::is_current`], or this broker leads the partition no more. Being cut off is no reason to take less for
-    /// the whole: the partition may still be led here afterwards.
+    /// Waits until [`Self::is_current`] is true or this broker stops leading. Isolation does not
+    /// end the wait: the broker may still be the leader afterwards, and the caller must not treat a
+    /// partial log as complete.
     pub(crate) async fn until_current(&self) {
         let Some(replicas) = self.replicas.get() else { return };
         loop {
@@ -201,12 +207,12 @@ impl Partition {
         }
     }
 
-    /// Whether others copy it.
+    /// Returns true if the partition has followers.
     pub(crate) fn is_replicated(&self) -> bool {
         self.replicas.get().is_some()
     }
 
-    /// Waits until the high watermark passes `offset`, or this broker leads the partition no more.
+    /// Waits until the high watermark passes `offset` or this broker stops leading.
     pub(crate) async fn on_high_watermark(&self, offset: i64) {
         let Some(replicas) = self.replicas.get() else {
             return self.log.on_durable(Offset::new(offset).unwrap_or(Offset::ZERO)).await;
@@ -220,7 +226,7 @@ impl Partition {
         }
     }
 
-    /// This broker leads the partition no more: whoever waits for something here is told.
+    /// Gives up leadership and wakes all waiters.
     pub(crate) fn resign(&self) {
         self.resigned.set(true);
         if let Some(replicas) = self.replicas.get() {
@@ -230,8 +236,9 @@ impl Partition {
         }
     }
 
-    /// Nobody in the cluster hears this broker. What others must have as well cannot be committed here, and others lead it by
-    /// now: whoever waits for that is told to look for them.
+    /// Sets whether this broker is isolated from the cluster. An isolated leader with other in-sync
+    /// replicas cannot commit and has been replaced by now, so waiters are woken and their clients
+    /// redirected.
     pub(crate) fn be_cut_off(&self, is_cut_off: bool) {
         let Some(replicas) = self.replicas.get() else { return };
         let counts_on_others = replicas.leader.borrow().counts_on_others();
@@ -239,17 +246,18 @@ impl Partition {
         replicas.changed.notify_all();
     }
 
-    /// Whether others have to have what is committed here, and can lead it.
+    /// Returns true if other replicas must acknowledge commits and could take over as leader.
     pub(crate) fn counts_on_others(&self) -> bool {
         self.replicas.get().is_some_and(|it| it.leader.borrow().counts_on_others())
     }
 
-    /// Whether another broker may lead it by now, without this one having heard of that.
+    /// Returns true if another broker may have become leader without this broker having received
+    /// the change.
     pub(crate) fn is_in_doubt(&self, shard: &Shard) -> bool {
         self.counts_on_others() && shard.replication.followers.is_in_doubt(shard.world.now())
     }
 
-    /// Whether clients are at the right place: this broker leads the partition, and does not doubt it.
+    /// Returns true if this broker leads the partition and is not isolated.
     pub(crate) fn serves_clients(&self) -> bool {
         !self.resigned.get() && !self.is_cut_off.get()
     }

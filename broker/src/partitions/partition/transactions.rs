@@ -1,11 +1,13 @@
-//! Transactions as the leader of a partition meets them.
+//! Transaction verification and markers on a partition's leader.
 //!
-//! A producer's first batch of a transaction is taken only if the transaction's coordinator has said that the partition
-//! belongs to it (KIP-890): else nobody would ever write the marker that ends it, and readers would wait for ever.
+//! The first batch of a transaction is accepted only after the transaction coordinator has
+//! confirmed that the partition is part of the transaction (KIP-890). Otherwise no marker would
+//! ever end the transaction here, and `read_committed` consumers would wait forever.
 //!
 //! ```text
-//! begin_joining ──▶ the coordinator is asked ──▶ joined ──▶ append
-//!   a guard              meanwhile a marker may come: it takes the guard away, and the answer counts no more: once again
+//! begin_verification ──▶ coordinator request ──▶ finish_verification ──▶ append
+//!   creates a guard      a marker that arrives meanwhile removes the guard,
+//!                        so the response is stale and verification restarts
 //! ```
 
 use std::cell::{Cell, RefCell};
@@ -20,11 +22,12 @@ use storage::{AppendContext, Origin, TransactionEnd};
 use super::{Author, Landed, Partition, Placed, Refusal, refusal};
 use crate::shard::Shard;
 
-/// Beyond so many, those are forgotten that nobody has made use of for `JOINING_KEPT`.
+/// Above this number of entries, those older than `VERIFICATION_RETENTION` are evicted.
 const JOINING_MAX: usize = 1_000;
 const JOINING_KEPT: Duration = Duration::from_secs(60);
 
-/// Producers that are about to write here in a transaction, or do.
+/// Verification state of the producers that write, or are about to write, to this partition in a
+/// transaction.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
     producers: RefCell<BTreeMap<i64, Entry>>,
@@ -35,27 +38,29 @@ pub(super) struct Joining {
 struct Entry {
     epoch: ProducerEpoch,
     guard: u64,
-    /// The coordinator has agreed.
+    /// The transaction coordinator has confirmed the partition.
     has_joined: bool,
-    /// The producer has an epoch for each transaction, so that its first sequence number here is 0.
+    /// The producer bumps its epoch for every transaction, so its first sequence number here must
+    /// be 0.
     begins_anew: bool,
     at: Nanos,
 }
 
-/// Who wants to write here in a transaction.
+/// A producer that is about to write to a partition in a transaction.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Joiner {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
-    /// It has an epoch for each transaction.
+    /// Whether the producer bumps its epoch for every transaction (transaction version 2).
     pub(crate) begins_anew: bool,
-    /// The number of its first record, or -1.
+    /// The base sequence of the producer's batch, or -1.
     pub(crate) sequence: i32,
 }
 
 impl Partition {
-    /// A producer is about to write here in a transaction. If that has not joined yet, its coordinator must be asked: the
-    /// number is for [`Self::joined`].
+    /// Starts verifying a producer's transaction. Returns a guard for [`Self::finish_verification`]
+    /// if the transaction coordinator must be queried, or `None` if the transaction is already
+    /// verified.
     pub(crate) fn begin_joining(&self, now: Nanos, joiner: Joiner) -> Option<u64> {
         if self.log.open_transaction(joiner.id) == Some(joiner.epoch) {
             return None;
@@ -63,7 +68,8 @@ impl Partition {
         let Joiner { id, epoch, begins_anew, .. } = joiner;
         let mut producers = self.joining.producers.borrow_mut();
         if let Some(entry) = producers.get(&id.get()).filter(|entry| entry.epoch == epoch) {
-            // One of several requests on their way: what the coordinator says to one is good for all.
+            // Concurrent requests share the guard, so one response from the transaction coordinator
+            // verifies all of them.
             return (!entry.has_joined).then_some(entry.guard);
         }
         if producers.len() >= JOINING_MAX {
@@ -75,10 +81,12 @@ impl Partition {
         Some(guard)
     }
 
-    /// What the coordinator said. `comes_again`: it will be asked once more.
+    /// Applies the transaction coordinator's response. `will_retry` is true if the caller will
+    /// query the coordinator again.
     ///
     /// # Errors
-    /// A marker has come meanwhile, so that this may be about the transaction before: it must be asked again.
+    /// Returns `ConcurrentTransactions` if a marker arrived meanwhile. The response may then refer
+    /// to the previous transaction, so verification must be repeated.
     pub(crate) fn joined(
         &self,
         now: Nanos,
@@ -105,13 +113,14 @@ impl Partition {
         Ok(())
     }
 
-    /// A batch of a transaction has to come again: what comes behind it must wait for it.
+    /// Records a retriable rejection of a transactional batch, so that later batches are rejected
+    /// until it is retried.
     fn put_off_transaction(&self, now: Nanos, producer: i64, sequence: i32) {
         let stamp = (sequence >= 0).then_some((producer, sequence));
         self.put_off.note(now, ErrorCode::NotEnoughReplicas, stamp);
     }
 
-    /// Whether a batch of a transaction may be appended.
+    /// Checks that a transactional batch may be appended.
     pub(super) fn check_transaction(
         &self,
         now: Nanos,
@@ -140,18 +149,20 @@ impl Partition {
             }
             Some(_) => Ok(()),
             None => {
-                // It had joined, but a marker has come since, or another leader: the coordinator knows what that means.
+                // The transaction was verified, but a marker or a leader change has invalidated
+                // that. The retry is verified with the transaction coordinator again.
                 self.put_off_transaction(now, id.get(), base_sequence.unwrap_or(-1));
-                let text = "the partition has to join the producer's transaction once more";
+                let text = "the partition must be added to the producer's transaction again";
                 Err(Refusal::new(ErrorCode::NotEnoughReplicas, text))
             }
         }
     }
 
-    /// Writes down how a transaction ended here.
+    /// Appends a transaction's commit or abort marker.
     ///
     /// # Errors
-    /// It cannot be written now, or a newer producer or coordinator has been heard here.
+    /// Fails if this broker is not the leader, the ISR is too small, the log cannot be written, or
+    /// the producer or coordinator epoch is fenced.
     pub(crate) fn end_transaction(
         &self,
         shard: &Shard,
@@ -170,7 +181,7 @@ impl Partition {
             max_timestamp: None,
         };
         let appended = self.log.end_transaction(end, context).map_err(|error| refusal(&error))?;
-        // Whoever joins from here on joins another transaction.
+        // Any later verification for this producer belongs to a new transaction.
         self.joining.producers.borrow_mut().remove(&end.producer.get());
         let landed = Landed {
             base_offset: appended.base_offset.get(),
@@ -181,15 +192,16 @@ impl Partition {
         Ok(Placed { landed, ticket: appended.ticket, commits_at })
     }
 
-    /// Below it every transaction has ended: readers of committed records see no further.
+    /// The last stable offset. Every transaction below it has ended, and `read_committed` consumers
+    /// read only up to it.
     pub(crate) fn last_stable_offset(&self) -> i64 {
         let committed = self.high_watermark();
         let first = self.log.first_undecided(Offset::new(committed).unwrap_or_default());
         first.map_or(committed, |first| first.get().min(committed))
     }
 
-    /// Waits until [`Self::last_stable_offset`] passes `offset`, or this broker leads the partition no more. It rises only with
-    /// the high watermark.
+    /// Waits until [`Self::last_stable_offset`] passes `offset` or this broker stops leading. That
+    /// offset advances only when the high watermark does.
     pub(crate) async fn on_stable(&self, offset: i64) {
         loop {
             let committed = self.high_watermark();

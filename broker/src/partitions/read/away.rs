@@ -1,4 +1,4 @@
-//! Waiting for records of another shard, and calling that off when nobody wants them any more.
+//! Cancellable waits for records on another shard.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -12,38 +12,39 @@ use runtime::{Map, Nanos, ShardId};
 use super::{end_of_patience, first_of};
 use crate::shard::{Gone, LocalFuture, Shard};
 
-/// Waits that other shards asked for, by who asked and the number it gave.
+/// Waits running on this shard for other shards, keyed by the requesting shard and its wait id.
 #[derive(Default)]
 pub(crate) struct Waits {
-    /// Dropping one ends the wait.
+    /// Dropping a sender cancels its wait.
     begun: RefCell<Map<(ShardId, u64), OneSender<()>>>,
-    /// The number of the next one that this shard asks for.
+    /// The id of the next wait that this shard starts on another shard.
     next: Cell<u64>,
 }
 
 impl Waits {
-    /// How many there are.
+    /// The number of waits running on this shard.
     pub(crate) fn len(&self) -> usize {
         self.begun.borrow().len()
     }
 }
 
-/// Work on another shard that may wait there; dropped before its answer has come, it is called off.
+/// A task on another shard that may wait there. Dropping it before its result arrives cancels the
+/// wait.
 pub(crate) struct Away<T> {
     shard: Rc<Shard>,
     home: ShardId,
     number: u64,
     asked: OneReceiver<Box<dyn Any + Send>>,
-    /// It is over, or called off.
+    /// Whether the task has finished or been cancelled.
     is_settled: bool,
     gives: PhantomData<T>,
 }
 
-/// Ends when the shard that asked does not want to wait any longer.
+/// Completes when the requesting shard cancels the wait.
 pub(crate) type CalledOff = OneReceiver<()>;
 
 impl<T: Send + 'static> Away<T> {
-    /// Sends `work` to the shard `home`.
+    /// Starts `work` on the shard `owner`.
     pub(crate) fn begin<F, W>(shard: &Rc<Shard>, home: ShardId, work: W) -> Self
     where
         F: Future<Output = T> + 'static,
@@ -53,7 +54,7 @@ impl<T: Send + 'static> Away<T> {
         shard.reads.away_waits.next.set(number + 1);
         let key = (shard.id, number);
         let asked = shard.send(home, move |there: Rc<Shard>| {
-            // At once, so that calling it off finds it.
+            // Register before the future first runs, so that a cancellation always finds the entry.
             let (sender, called_off) = oneshot();
             there.reads.away_waits.begun.borrow_mut().insert(key, sender);
             async move {
@@ -65,10 +66,10 @@ impl<T: Send + 'static> Away<T> {
         Self { shard: Rc::clone(shard), home, number, asked, is_settled: false, gives: PhantomData }
     }
 
-    /// What the work gives. Safe to drop, and to ask again.
+    /// Waits for the task's result. The future can be dropped and the method called again.
     ///
     /// # Errors
-    /// The shard has stopped.
+    /// Fails if the shard has stopped.
     pub(crate) async fn answer(&mut self) -> Result<T, Gone> {
         let answer = (&mut self.asked).await;
         self.is_settled = true;
@@ -78,14 +79,14 @@ impl<T: Send + 'static> Away<T> {
 }
 
 impl<T> Away<T> {
-    /// Has the work wait no longer. It still answers.
+    /// Makes the task stop waiting. It still returns a result.
     pub(crate) fn call_off(&mut self) {
         if std::mem::replace(&mut self.is_settled, true) {
             return;
         }
         let key = (self.shard.id, self.number);
-        // It goes the way the question went, and arrives behind it. Nobody awaits an answer, and a shard that has no room
-        // for it ends the wait by its deadline.
+        // The cancellation uses the same channel as the request, so it arrives after it. No reply
+        // is awaited; if the channel is full, the wait ends at its deadline.
         drop(self.shard.send(self.home, move |there| {
             there.reads.away_waits.begun.borrow_mut().remove(&key);
             async {}
@@ -99,7 +100,8 @@ impl<T> Drop for Away<T> {
     }
 }
 
-/// Waits until one of the things happens that `news` names on the shard `home`, or until the deadline.
+/// Waits until one of the futures that `wakeups` creates on the shard `owner` completes, or until
+/// the deadline.
 pub(crate) async fn wait<N>(shard: Rc<Shard>, home: ShardId, deadline: Nanos, news: N)
 where
     N: FnOnce(&Rc<Shard>) -> Vec<LocalFuture<()>> + Send + 'static,
@@ -113,7 +115,7 @@ where
         first_of(news).await;
     });
     if away.answer().await.is_err() {
-        // A shard that is gone has no news; the deadline or the stop ends the wait.
+        // A stopped shard produces no wake-ups; the deadline or shutdown ends the wait.
         pending::<()>().await;
     }
 }

@@ -1,33 +1,34 @@
-//! Whether a client still waits for its answers. Who reads its connection finds out that it has left, and whoever waits for
-//! records on its behalf is told.
+//! Signals a client's disconnect: the connection's reader detects it, and fetches waiting for
+//! records on the client's behalf are woken.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use runtime::sync::Notify;
 
-/// One client's.
+/// Cancelled when one client disconnects.
 #[derive(Default)]
 pub(crate) struct Patience {
-    /// A fetch waits for records.
+    /// Whether a fetch is currently waiting for records.
     waits: Cell<bool>,
     left: Cell<bool>,
-    /// Its share group had nothing more to hand out when it was last answered: its next request is likely to wait.
+    /// The client's last share fetch found no more records to acquire, so its next one is likely to
+    /// wait.
     pub(crate) has_caught_up: Cell<bool>,
     /// Its last share fetch skipped a partition whose state was not loaded: the next one loads it.
     pub(crate) needs_share_state: Cell<bool>,
-    /// What is done when it leaves, by what it is about.
+    /// Callbacks to run when the client disconnects, by key.
     farewells: RefCell<BTreeMap<String, Box<dyn FnOnce()>>>,
     changed: Notify,
 }
 
 impl Patience {
-    /// Whether somebody wants to know that the client leaves.
+    /// Returns true if a fetch is waiting and should be woken by a disconnect.
     pub(crate) fn waits(&self) -> bool {
         self.waits.get()
     }
 
-    /// The client has left.
+    /// Signals that the client has disconnected and runs the callbacks.
     pub(crate) fn leave(&self) {
         self.left.set(true);
         self.changed.notify_all();
@@ -35,22 +36,23 @@ impl Patience {
         farewells.into_values().for_each(|farewell| farewell());
     }
 
-    /// Has something done when the client leaves, instead of what was to be done about this before.
+    /// Registers a callback for the client's disconnect, replacing any previous one with the same
+    /// key.
     pub(crate) fn when_left(&self, about: String, farewell: impl FnOnce() + 'static) {
         self.farewells.borrow_mut().insert(about, Box::new(farewell));
     }
 
-    /// Has nothing done about this.
+    /// Removes the callback registered under `key`.
     pub(crate) fn forget(&self, about: &str) {
         self.farewells.borrow_mut().remove(about);
     }
 
-    /// Whether [`Self::leave`] was called.
+    /// Returns true if [`Self::cancel`] was called.
     pub(crate) fn has_left(&self) -> bool {
         self.left.get()
     }
 
-    /// Waits until the client leaves.
+    /// Waits until the client disconnects.
     pub(crate) async fn until_left(&self) {
         let _waiting = Waiting::new(&self.waits);
         while !self.has_left() {
@@ -59,7 +61,8 @@ impl Patience {
     }
 }
 
-/// Lowers the flag when it is dropped. A connection handles one request at a time.
+/// Clears the waiter flag when dropped. A flag is enough because a connection handles one request
+/// at a time.
 struct Waiting<'a>(&'a Cell<bool>);
 
 impl<'a> Waiting<'a> {

@@ -1,4 +1,4 @@
-//! The part of a log that readers may see, whether this broker leads the partition or follows.
+//! The part of a log that consumers may read, on a leader or a follower.
 
 use protocol::{ErrorCode, Offset};
 use storage::{Log, ReadError, ReadLimit};
@@ -10,16 +10,17 @@ use crate::shard::Shard;
 /// A log up to its high watermark.
 pub(crate) struct Visible<'a> {
     pub(crate) log: &'a Log,
-    /// Everything below is committed, as far as this broker knows.
+    /// This broker's high watermark; every record below it is committed.
     pub(crate) high_watermark: i64,
-    /// No other broker can have told a higher one.
+    /// Whether no other broker can have exposed a higher high watermark.
     pub(crate) is_current: bool,
-    /// Nothing is seen of transactions that are open.
+    /// Whether records of open transactions are hidden (`read_committed`).
     pub(crate) committed: bool,
 }
 
 impl Visible<'_> {
-    /// Reads whole batches from `offset` on; `first` lets one through whatever its size.
+    /// Reads complete batches from `offset`. If `first` is set, one batch is returned regardless of
+    /// its size.
     pub(crate) async fn read(
         self,
         shard: &Shard,
@@ -28,7 +29,8 @@ impl Visible<'_> {
         first: bool,
     ) -> Found {
         let Self { log, high_watermark, is_current, committed } = self;
-        // What a reader has seen elsewhere is committed, though it may not be known here yet.
+        // Records that the consumer read from another broker are committed, even if this broker's
+        // high watermark is still lower.
         let told = if is_current { high_watermark } else { high_watermark.max(offset) };
         let undecided = log.first_undecided(Offset::new(high_watermark).unwrap_or_default());
         let stable = undecided.map_or(told, |first| first.get().min(told));
@@ -77,7 +79,7 @@ impl Visible<'_> {
     }
 }
 
-/// What a client is told of a log that cannot be read.
+/// Maps a read error to the error code for the client.
 pub(crate) fn read_code(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,

@@ -1,4 +1,5 @@
-//! The batches among the bytes of a read, by their headers, and keeping only some of them. Nothing is copied but headers.
+//! Iterates over the batch headers in fetched bytes, and filters out batches. Only headers are
+//! copied.
 
 use std::ops::Range;
 
@@ -7,7 +8,7 @@ use protocol::batch::{Attributes, BatchHeader, HEADER_BYTES, LENGTH_COVERS_FROM}
 
 use crate::partitions::answer::Piece;
 
-/// A batch and where it lies among the bytes that were read.
+/// A batch's offsets, attributes and byte range within the fetched bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Lies {
     pub(crate) first: i64,
@@ -18,21 +19,21 @@ pub(crate) struct Lies {
     pub(crate) bytes: Range<usize>,
 }
 
-/// Walks over the batches of a read.
+/// An iterator over the batches in fetched bytes.
 pub(crate) struct Walk<'a> {
     pieces: &'a [Piece],
-    /// Where the first piece begins.
+    /// The byte position at which the first remaining slice starts.
     piece_at: usize,
     at: usize,
 }
 
 impl<'a> Walk<'a> {
-    /// From the first one on.
+    /// Starts at the first batch.
     pub(crate) const fn new(pieces: &'a [Piece]) -> Self {
         Self { pieces, piece_at: 0, at: 0 }
     }
 
-    /// The bytes at the place where it stands; a header may lie in two pieces.
+    /// Copies the header at the current position; it may span several slices.
     fn header(&mut self) -> Option<[u8; HEADER_BYTES]> {
         while self.at - self.piece_at >= self.pieces.first()?.as_slice().len() {
             self.piece_at += self.pieces[0].as_slice().len();
@@ -75,7 +76,7 @@ impl Iterator for Walk<'_> {
     }
 }
 
-/// Keeps of the pieces only the bytes in `ranges`, which rise.
+/// Returns the parts of `pieces` that fall within `ranges`, which must be ascending.
 pub(crate) fn keep(pieces: &[Piece], ranges: &[Range<usize>]) -> Vec<Piece> {
     let mut kept = Vec::new();
     let mut piece_at = 0;
@@ -112,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    /// Three batches of one, two and three records, in pieces of `size` bytes.
+    /// Builds three batches of one, two and three records, split into slices of `size` bytes.
     fn pieces(size: usize) -> (Vec<u8>, Vec<Piece>) {
         let (mut all, mut next) = (Vec::new(), 0);
         for records in 1..=3 {

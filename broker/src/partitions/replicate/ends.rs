@@ -1,20 +1,20 @@
-//! Where a log begins, ends, and changed its leader: all that replicas compare.
+//! The offsets and leader epochs of a log, which is all that replicas compare.
 
 use protocol::mutation::{self, Bug};
 use protocol::{LeaderEpoch, Offset};
 
-/// What copying needs to know of a log.
+/// The properties of a log that replication needs.
 pub(crate) trait Ends {
-    /// Its first offset.
+    /// The log start offset.
     fn start(&self) -> Offset;
-    /// The offset after its last record.
+    /// The log end offset: the offset after the last record.
     fn end(&self) -> Offset;
-    /// Everything below is on this disk.
+    /// The offset below which every record is on this broker's disk.
     fn durable(&self) -> Offset;
-    /// The epoch of its last record; `None` if it has none.
+    /// The leader epoch of the last record, or `None` if the log is empty.
     fn last_epoch(&self) -> Option<LeaderEpoch>;
-    /// The largest epoch not above `epoch` that wrote here, and where it ended (KIP-101); `None` if nothing is known
-    /// of it.
+    /// Returns the largest leader epoch in the log that is at most `epoch`, and its end offset
+    /// (KIP-101). `None` if there is no such epoch.
     fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)>;
 }
 
@@ -36,27 +36,29 @@ impl Ends for storage::Log {
     }
 }
 
-/// Where a follower stands, as it tells its leader.
+/// A follower's position in its log, as reported to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The epoch in which it follows.
+    /// The leader epoch in which the follower is fetching.
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Where its log ends: it wants what comes from there on.
+    /// The follower's log end offset, which is its fetch offset.
     pub(crate) end: Offset,
-    /// The epoch of its last record.
+    /// The leader epoch of the follower's last record.
     pub(crate) last_epoch: Option<LeaderEpoch>,
-    /// What its own disk has.
+    /// The offset below which the follower's log is durable.
     pub(crate) durable: Offset,
 }
 
-/// How a follower's log stands to its leader's.
+/// The result of comparing a follower's log with the leader's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Both are equal up to the follower's end.
+    /// The logs are identical up to the follower's end offset.
     Meets,
-    /// They part before it. In the leader's log the last epoch that they may share ended at `end`.
+    /// The logs diverge before the follower's end offset. `epoch` is the last epoch that they may
+    /// share, and it ends at `end` in the leader's log.
     Parts { epoch: LeaderEpoch, end: Offset },
-    /// The follower's log has nothing to do with what the leader still has: it must begin anew.
+    /// The follower's log does not overlap the leader's retained log, so the follower must restart
+    /// from the leader's log start offset.
     Outside,
 }
 
@@ -75,7 +77,7 @@ impl Standing {
         match log.epoch_end(last_epoch) {
             Some((epoch, end)) if epoch == last_epoch && position.end <= end => Self::Meets,
             Some((epoch, end)) => Self::Parts { epoch, end },
-            // The leader knows its own epoch, so nobody follows it with a newer one.
+            // The leader's log includes its own epoch, so no follower can have a newer one.
             None => Self::Outside,
         }
     }

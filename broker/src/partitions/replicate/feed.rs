@@ -1,6 +1,6 @@
-//! What one follower's connection copies from the partitions of this shard.
+//! The leader-side state of one follower connection for the partitions of this shard.
 //!
-//! A partition says when it has something new; one in which nothing happens costs nothing.
+//! Partitions notify the feed when they change, so idle partitions cost nothing.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,43 +20,44 @@ use crate::partitions::answer::Piece;
 use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 
-/// How long a new high watermark waits for records to travel with.
+/// How long a high watermark update is delayed so that it can be sent together with records.
 const NEWS_WAIT: Duration = Duration::from_millis(5);
 
-/// One partition, and how far it was sent.
+/// A partition and the offset up to which it has been sent to the follower.
 struct Reader {
     partition: Rc<Partition>,
     epoch: LeaderEpoch,
     position: Offset,
-    /// It stands among those that have something new.
+    /// Whether the partition is in the `ready` queue.
     is_ready: bool,
-    /// The follower gets nothing of it for a while.
+    /// Whether sending is paused by the replication throttle.
     is_held: bool,
-    /// High watermark and log start as they were told.
+    /// The high watermark and log start offset last sent to the follower.
     told: (i64, i64),
 }
 
-/// News of a partition, and the batches that belong to them.
+/// One partition's part of a replica fetch response: its state and its batches.
 pub(crate) struct Portion {
     pub(crate) outcome: Outcome,
     pub(crate) pieces: Vec<Piece>,
 }
 
-/// See the module.
+/// Collects the records and offset changes to send to one follower connection from this shard.
 pub(crate) struct Feed {
     shard: Weak<Shard>,
     speaker: Speaker,
-    /// The shard that serves the connection.
+    /// The shard that serves the follower's connection.
     served_by: ShardId,
     readers: RefCell<Map<TopicPartition, Reader>>,
     ready: RefCell<VecDeque<TopicPartition>>,
-    /// What is said of partitions that are not copied from here.
+    /// Pending error and divergence responses for partitions that cannot be replicated.
     refused: RefCell<VecDeque<Outcome>>,
-    /// The connection knows that there is something.
+    /// Whether the session has been notified of pending data.
     has_rung: Cell<bool>,
-    /// It will be told soon.
+    /// Whether a delayed notification is scheduled.
     will_ring: Cell<bool>,
-    /// From how many brokers the follower copies at a limited rate, and in which version of the metadata that is so.
+    /// Cached number of leaders from which the follower replicates under a throttle, with the
+    /// metadata version it was computed for.
     feeders: Cell<(Option<Offset>, u64)>,
 }
 
@@ -75,7 +76,8 @@ impl Feed {
         })
     }
 
-    /// The follower says where it stands in a partition: if it `wants` records, it gets them from there on.
+    /// Handles a follower's position in a partition. If `wants_records` is set, sending continues
+    /// from that position.
     pub(crate) fn hear(self: &Rc<Self>, shard: &Shard, entry: &Entry, wants: bool) {
         let position = Position {
             leader_epoch: entry.leader_epoch,
@@ -128,19 +130,20 @@ impl Feed {
         self.ring();
     }
 
-    /// The follower does not copy a partition any more.
+    /// Stops sending a partition that the follower no longer replicates.
     pub(crate) fn forget(&self, partition: TopicPartition) {
         self.readers.borrow_mut().remove(&partition);
     }
 
-    /// A partition has records that were not sent, or is led here no more.
+    /// Signals that a partition has unsent records or is no longer led by this broker.
     pub(crate) fn has_records(self: &Rc<Self>, partition: TopicPartition) {
         if self.note(partition) {
             self.ring();
         }
     }
 
-    /// A partition has nothing but a new high watermark: that can wait a little for records.
+    /// Signals that only a partition's offsets changed. The notification is delayed briefly in case
+    /// records follow.
     pub(crate) fn has_news(self: &Rc<Self>, partition: TopicPartition) {
         if !self.note(partition) || self.has_rung.get() || self.will_ring.replace(true) {
             return;
@@ -158,7 +161,8 @@ impl Feed {
         });
     }
 
-    /// Whether the follower is to hear of the partition now.
+    /// Queues the partition as ready. Returns false if it is throttled or not replicated over this
+    /// feed.
     fn note(&self, partition: TopicPartition) -> bool {
         let mut readers = self.readers.borrow_mut();
         let Some(reader) = readers.get_mut(&partition).filter(|it| !it.is_held) else {
@@ -170,7 +174,7 @@ impl Feed {
         true
     }
 
-    /// Tells the connection, once until it comes and takes.
+    /// Notifies the session, at most once until the next call to `take`.
     fn ring(&self) {
         if self.has_rung.replace(true) {
             return;
@@ -180,14 +184,15 @@ impl Feed {
         if self.served_by == home {
             return shard.replication.ring(session, home);
         }
-        // Nobody awaits the answer: a shard that is gone serves no connection.
+        // No reply is awaited: a stopped shard has no connections.
         drop(shard.send(self.served_by, move |there: Rc<Shard>| {
             there.replication.ring(session, home);
             async {}
         }));
     }
 
-    /// Takes what is new: about `bytes_max`, and one batch however large it is if `first`.
+    /// Takes the pending updates, up to about `bytes_max` bytes. If `first` is set, one batch is
+    /// returned regardless of its size.
     pub(crate) async fn take(self: &Rc<Self>, bytes_max: usize, first: bool) -> Vec<Portion> {
         self.has_rung.set(false);
         let mut portions: Vec<Portion> = Vec::new();
@@ -232,8 +237,9 @@ impl Feed {
         portions
     }
 
-    /// What is said of a partition that does not go on. A follower that must begin where the log starts here does not get
-    /// what producers wrote before, so it is told what they wrote last.
+    /// Builds the update for a partition that cannot continue. A follower that must restart at the
+    /// log start offset never receives the earlier batches, so it is sent the producer state at
+    /// that offset.
     fn refusal(&self, mut outcome: Outcome) -> Portion {
         let partition = match outcome.error {
             ErrorCode::OffsetOutOfRange => {
@@ -247,7 +253,7 @@ impl Feed {
         Portion { outcome, pieces: producers.into_iter().map(Piece::Bytes).collect() }
     }
 
-    /// To which rates the follower is held in a partition, if it is.
+    /// Returns the throttle rates that apply to the follower for this partition, if any.
     fn rates(&self, id: TopicPartition) -> Option<Rates> {
         let shard = self.shard.upgrade()?;
         let partition = Rc::clone(&self.readers.borrow().get(&id)?.partition);
@@ -262,7 +268,8 @@ impl Feed {
         })
     }
 
-    /// Whether the follower has had what it may have for now. Then it hears of the partition again a little later.
+    /// Returns true if the follower has used up its throttle budget. The partition is then queued
+    /// again after a pause.
     fn holds(self: &Rc<Self>, id: TopicPartition, rates: Rates) -> bool {
         let Some(shard) = self.shard.upgrade() else { return false };
         let pace = &shard.replication.followers.pace;
@@ -284,7 +291,8 @@ impl Feed {
         true
     }
 
-    /// Reads on in a partition; says also whether there is more. `None`: there is no news.
+    /// Reads a partition's next update and reports whether more records remain. Returns `None` if
+    /// there is nothing to send.
     async fn read(
         &self,
         id: TopicPartition,
@@ -332,14 +340,15 @@ impl Feed {
             }
         };
         let mut readers = self.readers.borrow_mut();
-        // Named anew while this was read: that counts.
+        // If the follower sent a new position during the read, that position wins and the read is
+        // discarded.
         let reader = readers.get_mut(&id).filter(|it| it.position == from && it.epoch == epoch)?;
         if found.bytes > 0 {
             outcome.next = found.next;
             outcome.batch_bytes = u32::try_from(found.bytes).unwrap_or(u32::MAX);
             reader.position = found.next;
         } else if told == now {
-            // It did not fit behind what others had.
+            // The next batch did not fit after the other partitions' data.
             let more = from < end;
             drop(readers);
             if more {

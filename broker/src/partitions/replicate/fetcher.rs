@@ -1,7 +1,8 @@
-//! Copies all partitions of this shard that one other broker leads, over one connection.
+//! Replicates, over one connection, all of this shard's partitions that are led by one other
+//! broker.
 //!
-//! New records are asked for while the last ones are on their way to the disk, and what reached it is told at once: the
-//! writers at the leader wait for it.
+//! The next fetch is sent while the previous records are still being written. Durable offsets are
+//! reported immediately, because producers on the leader are waiting for them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -24,43 +25,45 @@ use super::follower_log::FollowerLog;
 use crate::shard::Shard;
 use crate::shard::{peers, settings};
 
-/// How long the leader may wait for news before it answers that there are none.
+/// How long the leader may hold a fetch before sending an empty response.
 const WAIT: Duration = Duration::from_millis(500);
-/// How much later than that an answer may come.
+/// How long to wait for a response beyond `FETCH_MAX_WAIT`.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const BYTES_MAX: u32 = 8 << 20;
-/// Between two tries to connect, at the least and at the most.
+/// Bounds of the exponential backoff between connection attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a partition that the leader refuses is not asked for.
+/// Backoff before fetching a partition again after an error.
 const REST: Duration = Duration::from_millis(50);
-/// How often the same trouble is told.
+/// Minimum interval between repeats of the same warning.
 const TELL_EVERY: Duration = Duration::from_secs(10);
-/// A leader that has been silent for so long may have been replaced.
+/// A leader that has not responded for this long may have been replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 type Answer = Pin<Box<dyn Future<Output = Result<Bytes, ClientError>>>>;
 
-/// See the module.
+/// The replica fetcher for one leader broker.
 pub(super) struct Fetcher {
     leader: BrokerId,
     copies: RefCell<Map<TopicPartition, Rc<FollowerLog>>>,
-    /// When the leader is to be told where a partition stands. Only those count that the copy itself knows of.
+    /// When each partition's position is due to be sent to the leader. An entry is valid only if it
+    /// matches the follower log's own due time.
     due: RefCell<BTreeSet<(Nanos, TopicPartition)>>,
     forgotten: RefCell<BTreeSet<TopicPartition>>,
-    /// There may be something to name.
+    /// Notified when a position or a removed partition may need to be sent.
     changed: Notify,
-    /// Partitions of which more is on disk than the leader knows.
+    /// Partitions whose durable offset has advanced since it was last reported.
     landed: RefCell<BTreeSet<TopicPartition>>,
     has_landed: Notify,
     told: Cell<Option<Nanos>>,
-    /// When the leader last answered.
+    /// When the leader last responded.
     heard: Cell<Option<Nanos>>,
 }
 
 impl Shard {
-    /// Copies a partition from `leader`, which leads in `epoch`. A log that lost records begins anew, unless the cluster
-    /// counts on it: then it must first be told (`scrub.rs`).
+    /// Starts replicating a partition from `leader` in `epoch`. A log that lost records is emptied
+    /// and replicated again, unless this broker is in the ISR: the loss must then be reported to
+    /// the controller first (`scrub.rs`).
     pub(crate) fn follow(
         self: &Rc<Self>,
         log: Log,
@@ -71,8 +74,9 @@ impl Shard {
         let id = log.partition();
         log.configure(settings::log_config(config));
         let known = self.replication.copies.borrow().get(&id).cloned();
-        // Also if it lost records since: the leader may be about to take it into the set for what it said before. That
-        // ends with the epoch, which the report brings about.
+        // This applies even if the log has lost records since: the leader may be about to add this
+        // replica to the ISR based on its earlier position. Reporting the loss bumps the leader
+        // epoch, which ends that.
         if known.is_some_and(|known| known.leader() == (leader, epoch) && !known.has_ended()) {
             return;
         }
@@ -84,14 +88,14 @@ impl Shard {
         fetcher.forgotten.borrow_mut().remove(&id);
         fetcher.copies.borrow_mut().insert(id, Rc::clone(&copy));
         if anew {
-            tracing::warn!(partition = %id, %leader, "the log lost records: it is copied again");
+            tracing::warn!(partition = %id, %leader, "the log lost records; replicating it again");
             copy.begin_anew(self, &fetcher);
         } else {
             fetcher.name_at(&copy, Nanos::ZERO);
         }
     }
 
-    /// Copies a partition no more.
+    /// Stops replicating a partition.
     pub(crate) fn unfollow(&self, id: TopicPartition) {
         let Some(copy) = self.replication.copies.borrow_mut().remove(&id) else { return };
         copy.end();
@@ -103,8 +107,8 @@ impl Shard {
         }
     }
 
-    /// Whether a partition's log is being cut back. Then whatever the cluster has decided for it has to wait, and
-    /// [`Shard::take_part`] is called when that is done.
+    /// Returns true if the partition's log is being truncated. Role changes must then wait;
+    /// [`Shard::update_replica_roles`] is called when the truncation finishes.
     pub(crate) fn postpones(&self, id: TopicPartition) -> bool {
         let copies = self.replication.copies.borrow();
         let cutting = copies.get(&id).filter(|copy| copy.is_cutting());
@@ -112,7 +116,7 @@ impl Shard {
         cutting.is_some()
     }
 
-    /// What is copied to here of a partition.
+    /// Returns the follower state of a partition that this shard replicates.
     pub(crate) fn copy(&self, id: TopicPartition) -> Option<Rc<FollowerLog>> {
         self.replication.copies.borrow().get(&id).cloned()
     }
@@ -135,7 +139,8 @@ impl Shard {
         self.replication.fetchers.borrow_mut().insert(leader, Rc::clone(&fetcher));
         let (here, shard) = (Rc::clone(&fetcher), Rc::clone(self));
         self.world.spawn(TaskClass::Serve, async move {
-            // Until the last moment: leaders wait for what is on this disk.
+            // Keep fetching until the very end of shutdown, because leaders wait for this replica's
+            // acknowledgements.
             or(here.run(&shard), shard.until_stopping()).await;
         });
         fetcher
@@ -143,26 +148,26 @@ impl Shard {
 }
 
 impl Fetcher {
-    /// The leader is to be told where a partition stands, at `at`.
+    /// Schedules sending a partition's position to the leader at time `at`.
     pub(super) fn name_at(&self, copy: &FollowerLog, at: Nanos) {
         copy.is_due_at(at);
         self.due.borrow_mut().insert((at, copy.id));
         self.changed.notify_all();
     }
 
-    /// The same after a rest: there was trouble.
+    /// Schedules sending a partition's position after the retry backoff.
     pub(super) fn name_later(&self, shard: &Shard, copy: &FollowerLog) {
         self.name_at(copy, shard.world.now() + REST);
     }
 
-    /// More of a partition is on disk.
+    /// Records that a partition's durable offset has advanced.
     pub(super) fn landed(&self, id: TopicPartition) {
         if self.landed.borrow_mut().insert(id) {
             self.has_landed.notify_all();
         }
     }
 
-    /// Whether the leader has answered lately.
+    /// Returns true if the leader has responded recently.
     pub(super) fn hears(&self, now: Nanos) -> bool {
         self.heard.get().is_some_and(|heard| now.since(heard) <= SILENCE_MAX)
     }
@@ -185,14 +190,14 @@ impl Fetcher {
                 self.told.set(Some(now));
                 tracing::warn!(leader = %self.leader, error, "replication from the leader interrupted; retrying");
             }
-            // Brokers that lost the same leader do not all come back at the same moment.
+            // Add jitter so that brokers that lost the same leader do not all reconnect at once.
             let spread = u32::try_from(shard.world.random() % 1024).unwrap_or(0);
             shard.world.sleep(pause / 2 + pause / 2 * spread / 1024).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// Copies over one connection until it ends.
+    /// Replicates over one connection until it fails.
     async fn converse(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -219,7 +224,8 @@ impl Fetcher {
                 None
             });
             let answer = answer.await;
-            // While the last answer is worked on, the next one is on its way. A new question ends the wait of the one before.
+            // Send the next fetch before processing this response. A new fetch also ends the
+            // previous one's wait on the leader.
             shard.room().await;
             let before = std::mem::replace(&mut asked, self.ask(shard, peer).await);
             let answer = match answer {
@@ -232,7 +238,7 @@ impl Fetcher {
         }
     }
 
-    /// Waits until the leader is to be told where a partition stands.
+    /// Waits until a position or a removed partition is due to be sent to the leader.
     async fn until_due(&self, shard: &Shard) {
         loop {
             let changed = self.changed.notified();
@@ -249,7 +255,7 @@ impl Fetcher {
         }
     }
 
-    /// Partitions that the leader is to be told about now, and those that it can forget.
+    /// Takes the positions that are due and the partitions that the leader can forget.
     fn to_name(&self, now: Nanos) -> (Vec<Entry>, Vec<TopicPartition>) {
         let copies = self.copies.borrow();
         let mut due = self.due.borrow_mut();
@@ -271,7 +277,7 @@ impl Fetcher {
         (entries, gone)
     }
 
-    /// Asks for what is new, and names the partitions that the leader does not know about.
+    /// Sends a fetch that carries the due positions, and returns the future of its response.
     async fn ask(&self, shard: &Shard, peer: &Peer) -> Answer {
         let (entries, gone) = self.to_name(shard.world.now());
         let wait_ms = u32::try_from(WAIT.as_millis()).ok();
@@ -286,7 +292,7 @@ impl Fetcher {
             });
             asked.await
         });
-        // It leaves now, not when somebody waits for the answer.
+        // Poll once so that the request is sent now, not when the response is first awaited.
         match poll_once(&mut asked).await {
             Some(answer) => Box::pin(std::future::ready(answer)),
             None => asked,
@@ -304,7 +310,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Tells the leader what has reached the disk, for all partitions of a journal group at once.
+    /// Reports durable offsets to the leader, batching all partitions of a journal group.
     async fn tell(
         &self,
         shard: &Rc<Shard>,
@@ -337,7 +343,7 @@ impl Fetcher {
     }
 }
 
-/// This broker's number and registration.
+/// Returns this broker's id and broker epoch.
 fn registration(shard: &Shard) -> (i32, i64) {
     let broker = shard.node.broker_id;
     (broker.get(), shard.view.image().broker(broker).map_or(-1, |it| it.epoch))

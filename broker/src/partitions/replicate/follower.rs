@@ -1,33 +1,34 @@
-//! A partition as a follower sees it: what to make of its leader's answers.
+//! The follower's state machine: decides how to act on the leader's responses.
 
 use protocol::mutation::{self, Bug};
 use protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
 use super::ends::{Ends, Position};
 
-/// What a leader says of a partition, beside the batches.
+/// The per-partition fields of a leader's response, without the batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Told {
-    /// [`ErrorCode::None`], or why there is nothing.
+    /// [`ErrorCode::None`], or the reason that the response has no records.
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
-    /// Where the last epoch that both logs may share ended in the leader's, if they part before the follower's end.
+    /// If the logs diverge before the follower's end offset: the last epoch that they may share,
+    /// and its end offset in the leader's log.
     pub(crate) parts: Option<(LeaderEpoch, Offset)>,
 }
 
-/// What follows from an answer.
+/// The follower's next step after a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
     /// Append the batches, if there are any.
     Take,
-    /// Cut the log back, then ask again.
+    /// Truncate the log to this offset, then fetch again.
     Truncate(Offset),
-    /// Empty the log, let it begin there, then ask again.
+    /// Empty the log, restart it at this offset, then fetch again.
     BeginAt(Offset),
-    /// Ask again after a while: one of both does not know yet what the cluster has decided.
+    /// Fetch again after a backoff: the leader or the follower has stale metadata.
     Rest,
-    /// The answer is to a question that is out of date.
+    /// Ignore the response, because it belongs to an outdated request.
     Nothing,
 }
 
@@ -42,17 +43,17 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Follows `leader` in `epoch`, with the high watermark that is known of the log.
+    /// Starts following `leader` in `epoch`, from the log's last known high watermark.
     pub(crate) fn new(leader: BrokerId, epoch: LeaderEpoch, high_watermark: Offset) -> Self {
         Self { leader, epoch, high_watermark, begun: false }
     }
 
-    /// Everything below is committed; more may be.
+    /// The follower's high watermark, which may trail the leader's.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// What to tell the leader.
+    /// Returns the position to report to the leader.
     pub(crate) fn position(&self, log: &impl Ends) -> Position {
         Position {
             leader_epoch: self.epoch,
@@ -62,7 +63,7 @@ impl Follower {
         }
     }
 
-    /// What to make of the answer to what `asked` said.
+    /// Decides how to handle the response to a fetch that was sent from `position`.
     pub(crate) fn judge(&mut self, asked: &Position, told: &Told, log: &impl Ends) -> Next {
         if asked.leader_epoch != self.epoch || asked.end != log.end() {
             return Next::Nothing;
@@ -79,14 +80,16 @@ impl Follower {
             _ => return Next::Rest,
         }
         let Some((epoch, end)) = told.parts else { return Next::Take };
-        // Neither log has anything of the other's behind the end that the shared epoch has in either.
+        // The logs match only up to the smaller of the two end offsets of the shared epoch.
         let ours = log.epoch_end(epoch).map_or(log.start(), |(_, end)| end);
         let to = end.min(ours);
-        // Where it begins then the leader says when it is asked for the beginning, and which producers it knows.
+        // Restart at offset 0; the leader's next response supplies its log start offset and
+        // producer state.
         if to < log.start() { Next::BeginAt(Offset::ZERO) } else { Next::Truncate(to) }
     }
 
-    /// Takes over the leader's high watermark as far as the log goes. Returns whether it rose.
+    /// Adopts the leader's high watermark, capped at the log end offset. Returns true if it
+    /// advanced.
     pub(crate) fn take_over(&mut self, told: &Told, log: &impl Ends) -> bool {
         let known = told.high_watermark.min(log.end());
         let rises = known > self.high_watermark;

@@ -1,4 +1,4 @@
-//! A partition that another broker leads and whose log is copied to here.
+//! A partition that this broker replicates from its leader.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -19,33 +19,34 @@ use crate::partitions::read::{Found, Wanted, check_epoch};
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
-/// Where the talk with the leader stands.
+/// The state of a partition's replication from the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// From this moment on the leader is to be told where the log ends, and goes on from there.
+    /// From this time on, the log end offset is due to be sent to the leader, which resumes from
+    /// there.
     Unnamed(Nanos),
-    /// The leader sends what comes next.
+    /// The leader is sending records.
     Flowing,
-    /// The log is being cut back.
+    /// The log is being truncated.
     Cutting,
 }
 
-/// See the module.
+/// The log and replication state of a partition that this broker follows.
 pub(crate) struct FollowerLog {
     pub(crate) id: TopicPartition,
     pub(crate) log: Log,
     follower: RefCell<Follower>,
     phase: Cell<Phase>,
-    /// Where the leader takes the log to end.
+    /// The offset from which the leader is expected to send next.
     expected: Cell<Offset>,
-    /// Nobody copies it any more.
+    /// Whether replication of this partition has stopped.
     has_ended: Cell<bool>,
-    /// The high watermark rose, or nobody copies it any more.
+    /// Notified when the high watermark advances or replication stops.
     changed: Notify,
     fetcher: Weak<Fetcher>,
 }
 
-/// Told by the log when what was copied is on disk.
+/// Notifies the fetcher when replicated records become durable.
 struct Watcher {
     id: TopicPartition,
     fetcher: Weak<Fetcher>,
@@ -62,14 +63,14 @@ impl Watch for Watcher {
 }
 
 impl FollowerLog {
-    /// Begins to follow `leader` in `epoch`; `fetcher` is told what reaches the disk.
+    /// Starts following `leader` in `epoch`. `fetcher` is notified when records become durable.
     pub(super) fn new(
         log: Log,
         (leader, epoch): (BrokerId, LeaderEpoch),
         fetcher: &Rc<Fetcher>,
     ) -> Rc<Self> {
         let known = log.high_watermark();
-        // From here on nothing above it is anybody's to remove.
+        // From now on, records above the high watermark must not be deleted.
         log.note_high_watermark(known);
         let id = log.partition();
         log.watch(Some(Rc::new(Watcher { id, fetcher: Rc::downgrade(fetcher) })));
@@ -85,18 +86,18 @@ impl FollowerLog {
         })
     }
 
-    /// Whom it follows, and since which epoch.
+    /// The leader and its leader epoch.
     pub(super) fn leader(&self) -> (BrokerId, LeaderEpoch) {
         let follower = self.follower.borrow();
         (follower.leader, follower.epoch)
     }
 
-    /// Whether its log is being cut back.
+    /// Returns true while the log is being truncated.
     pub(super) fn is_cutting(&self) -> bool {
         self.phase.get() == Phase::Cutting
     }
 
-    /// When the leader is to be told where it stands, if it is.
+    /// When the position is due to be sent to the leader, if it is scheduled.
     pub(super) fn due(&self) -> Option<Nanos> {
         match self.phase.get() {
             Phase::Unnamed(at) => Some(at),
@@ -104,19 +105,19 @@ impl FollowerLog {
         }
     }
 
-    /// The leader is to be told where it stands, at `at`: see [`Fetcher::name_at`].
+    /// Marks the position as due at `at`: see [`Fetcher::schedule_position`].
     pub(super) fn is_due_at(&self, at: Nanos) {
         self.phase.set(Phase::Unnamed(at));
     }
 
-    /// Tells the leader where it stands, so that it goes on from there.
+    /// Returns the position to send to the leader, and starts accepting records from there.
     pub(super) fn name(&self) -> Entry {
         self.expected.set(self.log.log_end_offset());
         self.phase.set(Phase::Flowing);
         self.entry()
     }
 
-    /// Where it stands.
+    /// The follower's current position, as sent in a fetch.
     pub(super) fn entry(&self) -> Entry {
         let position = self.follower.borrow().position(&self.log);
         Entry {
@@ -129,7 +130,7 @@ impl FollowerLog {
         }
     }
 
-    /// Takes in what the leader says, and the batches that come with it in its `answer`.
+    /// Handles this partition's part of the leader's `response`: its state and batches.
     pub(super) async fn take_in(
         self: &Rc<Self>,
         (shard, fetcher): (&Rc<Shard>, &Rc<Fetcher>),
@@ -175,7 +176,7 @@ impl FollowerLog {
                 }
             },
             Next::Truncate(to) if !self.log.knows_transactions_at(to) => {
-                tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; it is copied again");
+                tracing::warn!(partition = %self.id, %epoch, %to, "log diverged among committed transactions; replicating it again");
                 self.begin_anew(shard, fetcher);
             }
             Next::Truncate(to) => {
@@ -186,15 +187,15 @@ impl FollowerLog {
             Next::BeginAt(start) => {
                 let end = self.log.log_end_offset();
                 tracing::info!(partition = %self.id, %epoch, %end, %start, "restarting the log at the leader's log start offset");
-                // No batches come with this answer, but what the leader knows of producers.
+                // This response carries the leader's producer state instead of batches.
                 self.cut(shard, fetcher, Next::BeginAt(start), batches);
             }
             Next::Rest | Next::Nothing => fetcher.name_later(shard, self),
         }
     }
 
-    /// Appends batches as they are, each checked again. Others get their turn in between, and may decide that this log
-    /// has another leader.
+    /// Validates the batches and appends them unchanged. Yields between batches, so the partition's
+    /// leader may change meanwhile.
     async fn append(
         &self,
         shard: &Shard,
@@ -226,7 +227,7 @@ impl FollowerLog {
         Ok(())
     }
 
-    /// Takes over what is committed, and where the log starts.
+    /// Adopts the leader's high watermark and log start offset.
     fn settle(&self, told: &Told) {
         let mut follower = self.follower.borrow_mut();
         if follower.take_over(told, &self.log) {
@@ -237,12 +238,12 @@ impl FollowerLog {
         if start > self.log.log_start_offset()
             && let Err(error) = self.log.trim(start)
         {
-            tracing::warn!(partition = %self.id, %error, "the log start cannot be taken over");
+            tracing::warn!(partition = %self.id, %error, "failed to advance the log start offset to the leader's");
         }
     }
 
-    /// Reads for a consumer that stands nearer to this broker than to the leader (KIP-392). In any doubt it goes back to
-    /// the leader, which alone can say that an offset does not exist.
+    /// Serves a consumer in this broker's rack (KIP-392). Any error sends the consumer back to the
+    /// leader, because only the leader can determine that an offset is out of range.
     pub(crate) async fn read(
         &self,
         shard: &Shard,
@@ -268,7 +269,7 @@ impl FollowerLog {
         found
     }
 
-    /// Waits until the high watermark that is known here passes `offset`, or nobody copies the partition any more.
+    /// Waits until the follower's high watermark passes `offset` or replication stops.
     pub(crate) async fn on_high_watermark(&self, offset: i64) {
         loop {
             let changed = self.changed.notified();
@@ -280,13 +281,14 @@ impl FollowerLog {
         }
     }
 
-    /// Empties the log; then the leader sends all it has, or says where that begins.
+    /// Empties the log. The leader then sends all its records, or responds with its log start
+    /// offset.
     pub(super) fn begin_anew(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>) {
         self.cut(shard, fetcher, Next::BeginAt(Offset::ZERO), &[]);
     }
 
-    /// Cuts the log back beside everything else; the leader hears of it when that is done. If the log begins anew it knows
-    /// the `producers` that the leader does.
+    /// Truncates or restarts the log using a background task, then sends the new position to the
+    /// leader. A restarted log takes its producer state from `producers`.
     fn cut(self: &Rc<Self>, shard: &Rc<Shard>, fetcher: &Rc<Fetcher>, how: Next, producers: &[u8]) {
         self.phase.set(Phase::Cutting);
         let (copy, fetcher, there) = (Rc::clone(self), Rc::clone(fetcher), Rc::clone(shard));
@@ -307,18 +309,18 @@ impl FollowerLog {
                 }
             }
             if copy.has_ended.get() && there.store.log(copy.id).is_some() {
-                // What the cluster decided meanwhile had to wait for this.
+                // Apply the role change that was deferred during the truncation.
                 there.take_part(std::iter::once(copy.id));
             }
         });
     }
 
-    /// Whether [`Self::end`] was called.
+    /// Returns true if [`Self::end`] was called.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended.get()
     }
 
-    /// Nobody copies it any more.
+    /// Stops replicating the partition.
     pub(super) fn end(&self) {
         self.has_ended.set(true);
         self.changed.notify_all();

@@ -1,4 +1,4 @@
-//! Asks the controller to change the in-sync sets of partitions that are led on this shard.
+//! Requests ISR changes from the controller for the partitions that this shard leads.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,16 +13,16 @@ use super::leader::IsrRequest;
 use crate::shard::Shard;
 use crate::shard::settings;
 
-/// Partitions in one request.
+/// Maximum number of partitions in one request.
 const CHANGES_MAX: usize = 500;
-/// What comes up within this time is asked for together.
+/// Changes that arise within this time are sent in one request.
 const GATHER: Duration = Duration::from_millis(5);
-/// How often all partitions are looked at, at least.
+/// Maximum interval between checks of all partitions.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How soon a request is repeated of which nobody knows what became.
+/// Backoff before resending a request whose outcome is unknown.
 const REPEAT: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// Shrinks and expands the ISRs of the partitions that this shard leads.
 #[derive(Default)]
 pub(crate) struct IsrManager {
     /// Partitions in which a follower may have caught up.
@@ -31,17 +31,17 @@ pub(crate) struct IsrManager {
 }
 
 impl IsrManager {
-    /// A follower has come further in a partition.
+    /// Schedules an ISR check after a follower made progress in `partition`.
     pub(super) fn look_at(&self, partition: TopicPartition) {
         if self.candidates.borrow_mut().insert(partition) {
             self.woken.notify_all();
         }
     }
 
-    /// Looks after the in-sync sets for as long as the broker serves.
+    /// Maintains the ISRs until the broker stops.
     pub(crate) async fn run(shard: Rc<Shard>) {
         let patience = settings::replica_lag_max(&shard.config.kafka_settings);
-        // Often enough that nobody stays much longer than that.
+        // Check often enough that a lagging follower is removed soon after the limit.
         let every = (patience / 10).clamp(GATHER, LOOK_EVERY);
         let isr_manager = &shard.replication.isr_manager;
         let mut pending: Vec<(TopicPartition, IsrRequest)> = Vec::new();
@@ -75,7 +75,7 @@ impl IsrManager {
     }
 }
 
-/// Asks for in-sync sets; returns whether it is known what became of that.
+/// Sends ISR changes to the controller. Returns true if their outcome is known.
 async fn ask(shard: &Rc<Shard>, requests: &[(TopicPartition, IsrRequest)]) -> bool {
     let change = |(partition, request): &(TopicPartition, IsrRequest)| InSyncChange {
         partition: *partition,
@@ -91,14 +91,14 @@ async fn ask(shard: &Rc<Shard>, requests: &[(TopicPartition, IsrRequest)]) -> bo
         Ok(Reply::InSync(states)) => states,
         Ok(_) => return false,
         Err(error) => {
-            tracing::debug!(%error, "in-sync sets stay as they are for the moment");
+            tracing::debug!(%error, "ISR change request failed; will retry");
             return false;
         }
     };
-    // What was granted has come with the metadata.
+    // Accepted changes have already arrived through the metadata.
     for ((id, request), state) in requests.iter().zip(states) {
         let Err(refusal) = state else { continue };
-        tracing::debug!(partition = %id, ?request, %refusal, "an in-sync set was not changed");
+        tracing::debug!(partition = %id, ?request, %refusal, "the controller rejected an ISR change");
         if let Some(partition) = shard.partition(*id) {
             partition.refused(shard.world.now(), request, refusal.code);
         }

@@ -1,7 +1,8 @@
-//! A partition as its leader sees it: what each follower has, what is committed, who is in sync.
+//! The leader's state machine: tracks follower progress, the high watermark and the ISR.
 //!
-//! The cluster's controller keeps the *agreed* in-sync set. While a request of this leader is under way nobody here can
-//! know which of both counts, so a record is committed only when the members of both have it: the *maximal* set.
+//! The controller holds the *committed* ISR. While an ISR change is in flight, the leader cannot
+//! determine whether the old or the new ISR is in effect, so a record is committed only when the
+//! members of both have it: the *maximal* ISR.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,30 +15,30 @@ use super::ends::{Ends, Position, Standing};
 use super::progress::Progress;
 pub(crate) use super::progress::Speaker;
 
-/// How long a request that was refused is not repeated.
+/// Backoff after the controller rejects an ISR change.
 const REST_AFTER_REFUSAL: Duration = Duration::from_millis(500);
 
-/// Writers wait for a follower no longer than this if it does not say a word. It may serve others well: then only the way
-/// between it and this leader is cut, and no controller knows.
+/// Maximum time that producers wait for a follower that sends no fetches. Only the network path
+/// between that follower and this leader may be broken, which the controller cannot detect.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// What the cluster has agreed on for a partition.
+/// A partition's replicas and ISR as committed by the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Agreed {
     pub(crate) replicas: Vec<BrokerId>,
     pub(crate) in_sync: Vec<BrokerId>,
-    /// Rises with every change.
+    /// Incremented on every change.
     pub(crate) partition_epoch: i32,
-    /// How many members the in-sync set must have for anything to be committed.
+    /// The minimum ISR size for committing records.
     pub(crate) in_sync_min: usize,
 }
 
-/// An in-sync set that a leader asks the controller for.
+/// An ISR change that a leader requests from the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IsrRequest {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: i32,
-    /// The members with their registrations; -1 where it does not matter.
+    /// The proposed members with their broker epochs; -1 skips the epoch check.
     pub(crate) in_sync: Vec<(BrokerId, i64)>,
 }
 
@@ -46,11 +47,11 @@ pub(crate) struct IsrRequest {
 pub(crate) struct Leader {
     me: BrokerId,
     epoch: LeaderEpoch,
-    /// Where the log ended when the epoch began.
+    /// The log end offset when the epoch started.
     epoch_start: Offset,
     since: Nanos,
     agreed: Agreed,
-    /// The in-sync set asked for, until it is known what became of the request.
+    /// The proposed ISR, until the outcome of the request is known.
     asked: Option<Vec<BrokerId>>,
     rests_until: Nanos,
     high_watermark: Offset,
@@ -58,7 +59,7 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Begins `epoch` with `log` as it is and the high watermark that is known of it.
+    /// Starts leading in `epoch`, with the current `log` and its last known high watermark.
     pub(crate) fn new(
         now: Nanos,
         (me, epoch): (BrokerId, LeaderEpoch),
@@ -79,43 +80,45 @@ impl Leader {
         }
     }
 
-    /// The epoch it leads in.
+    /// The leader epoch.
     #[cfg(test)]
     pub(crate) fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// Everything below is committed.
+    /// The high watermark; every record below it is committed.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether the high watermark is as high as any that an earlier leader told. Until then clients must not be told
-    /// where the log ends (KIP-207).
+    /// Returns true if the high watermark is at least as high as any that a previous leader
+    /// exposed. Until then, clients must not be given the latest offset (KIP-207).
     pub(crate) fn is_current(&self) -> bool {
         self.high_watermark >= self.epoch_start
     }
 
-    /// Whether enough replicas are in sync for anything to be committed.
+    /// Returns true if the ISR is large enough for records to be committed.
     pub(crate) fn has_enough(&self) -> bool {
         self.agreed.in_sync.len() >= self.agreed.in_sync_min
     }
 
-    /// Whether nothing is committed before another broker has it.
+    /// Returns true if committing requires another broker's acknowledgement.
     pub(crate) fn counts_on_others(&self) -> bool {
         self.agreed.in_sync.len() > 1
     }
 
-    /// What counts in the cluster.
+    /// The ISR as committed by the controller.
     #[cfg(test)]
     pub(crate) fn agreed(&self) -> &Agreed {
         &self.agreed
     }
 
-    /// Takes in what the controller has decided for this epoch, unless something newer is known.
+    /// Applies the controller's partition state for this leader epoch, unless a newer partition
+    /// epoch has already been applied.
     pub(crate) fn agree(&mut self, agreed: Agreed) {
         if agreed.partition_epoch > self.agreed.partition_epoch {
-            // A request for an older partition epoch was granted with this, or never will be.
+            // A pending request for an older partition epoch either caused this change or can no
+            // longer succeed.
             self.asked = None;
         }
         if agreed.partition_epoch >= self.agreed.partition_epoch {
@@ -124,10 +127,12 @@ impl Leader {
         }
     }
 
-    /// A follower says where it stands. What it has on disk counts if its log meets this one.
+    /// Records a follower's position. Its durable offset is used only if its log matches the
+    /// leader's.
     ///
     /// # Errors
-    /// It follows in another epoch, it is no replica, or a newer message of the same broker came first.
+    /// Fails if the leader epoch differs, the sender is not a replica, or a newer message from the
+    /// same broker has already arrived.
     pub(crate) fn heard(
         &mut self,
         now: Nanos,
@@ -147,12 +152,12 @@ impl Leader {
         let since = self.since;
         let known = self.followers.entry(speaker.broker);
         let progress = known.or_insert_with(|| Progress::new(speaker, since));
-        debug_assert!(self.high_watermark <= log.end(), "committed before it came");
+        debug_assert!(self.high_watermark <= log.end(), "the high watermark is beyond the log end offset");
         if speaker.is_before(&progress.speaker) {
             return Err(ErrorCode::StaleBrokerEpoch);
         }
         if speaker.broker_epoch > progress.speaker.broker_epoch {
-            // Another process: what the one before had is not said of this one.
+            // The follower has restarted, so the previous process's progress no longer applies.
             progress.durable = None;
         }
         progress.speaker = speaker;
@@ -166,8 +171,8 @@ impl Leader {
         Ok(standing)
     }
 
-    /// Raises the high watermark to what every member of the maximal set has on disk; `durable` is what this broker's
-    /// own has. Returns whether it rose.
+    /// Advances the high watermark to the lowest durable offset in the maximal ISR. `durable` is
+    /// the leader's own durable offset. Returns true if it advanced.
     pub(crate) fn advance(&mut self, durable: Offset) -> bool {
         if !self.has_enough() {
             return false;
@@ -185,11 +190,15 @@ impl Leader {
         rises
     }
 
-    /// The in-sync set to ask for, if it should be another one: without those that have been behind for longer than
-    /// `patience`, or silent for longer than [`SILENCE_MAX`] if enough remain; with those that have everything that is
-    /// committed and all that was there when the epoch began, if they still serve: one that does not would have the whole request
-    /// refused. There is one request at a time: tell what becomes of it with [`Self::agree`] or [`Self::refused`], and repeat it
-    /// until that is known.
+    /// Returns the ISR change to request, if one is needed.
+    ///
+    /// Removes followers that have lagged for longer than `lag_max`, and those silent for longer
+    /// than [`SILENCE_MAX`] if enough members remain. Adds replicas that have reached both the high
+    /// watermark and the start of this epoch and are eligible; an ineligible replica would get the
+    /// whole request rejected.
+    ///
+    /// Only one request is in flight at a time. The caller must resend it until the outcome is
+    /// known, and report that with [`Self::update_isr`] or [`Self::on_isr_request_rejected`].
     pub(crate) fn request(
         &mut self,
         now: Nanos,
@@ -241,16 +250,19 @@ impl Leader {
         Some(IsrRequest { leader_epoch: self.epoch, partition_epoch, in_sync })
     }
 
-    /// Whether it is still to be found out what became of `request`.
+    /// Returns true if the outcome of `request` is still unknown.
     pub(crate) fn awaits(&self, request: &IsrRequest) -> bool {
         self.asked.is_some()
             && (request.leader_epoch, request.partition_epoch)
                 == (self.epoch, self.agreed.partition_epoch)
     }
 
-    /// The controller refused a request. If that is because a member may not join, it never will be granted, and another
-    /// may follow after a rest. Any other refusal says that the cluster has decided something that is not known here
-    /// yet, perhaps this very request, sent twice: its members count until [`Self::agree`] brings the news.
+    /// Handles the controller's rejection of an ISR change.
+    ///
+    /// If a member was ineligible, the request can never succeed, and a new one may follow after a
+    /// backoff. Any other error means that the controller has newer partition state, possibly from
+    /// a duplicate of this very request, so the proposed members stay in the maximal ISR until
+    /// [`Self::update_isr`] is called.
     pub(crate) fn refused(&mut self, now: Nanos, code: ErrorCode) {
         if matches!(code, ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest) {
             self.asked = None;

@@ -1,39 +1,40 @@
-//! A follower as its leader knows it.
+//! The leader's record of one follower's replication progress.
 
 use std::time::Duration;
 
 use protocol::{BrokerId, Offset};
 use runtime::Nanos;
 
-/// Who speaks. Of one broker what is newer counts: a message of a process that is gone, or of a connection that was
-/// given up, may still arrive.
+/// Identifies the broker process and connection that sent a replica fetch. Newer identities win,
+/// because messages from a dead process or an abandoned connection may still arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Speaker {
     pub(crate) broker: BrokerId,
-    /// Its registration.
+    /// The broker epoch of the sender's registration.
     pub(crate) broker_epoch: i64,
-    /// Rises with every connection that the leader accepts.
+    /// The session id, which increases with every connection that the leader accepts.
     pub(crate) session: u64,
 }
 
 impl Speaker {
-    /// Whether `other`, of the same broker, came later.
+    /// Returns true if `other`, from the same broker, is newer.
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         (self.broker_epoch, self.session) < (other.broker_epoch, other.session)
     }
 }
 
-/// How far a follower has come in this leader epoch.
+/// A follower's progress in the current leader epoch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Progress {
     pub(crate) speaker: Speaker,
-    /// What its disk has of the leader's log; `None` until both logs were found to meet.
+    /// The follower's durable offset; `None` until its log is found to match the leader's.
     pub(crate) durable: Option<Offset>,
-    /// When it last said anything of this partition.
+    /// When the follower last reported its position in this partition.
     pub(super) heard: Nanos,
-    /// When it last had all that there was.
+    /// When the follower was last fully caught up.
     caught_up: Nanos,
-    /// Where the log ended at some time: who reaches that had all there was then.
+    /// A past log end offset and its time. A follower that reaches the offset was caught up as of
+    /// that time.
     goal: (Offset, Nanos),
 }
 
@@ -42,7 +43,8 @@ impl Progress {
         Self { speaker, durable: None, heard: since, caught_up: since, goal: (Offset::MAX, since) }
     }
 
-    /// Its disk has everything below `durable` of a log that ends at `end`.
+    /// Records that the follower's log is durable below `durable`, while the leader's log ends at
+    /// `end`.
     pub(crate) fn reached(&mut self, now: Nanos, durable: Offset, end: Offset) {
         self.durable = Some(durable);
         if durable >= end {
@@ -55,7 +57,7 @@ impl Progress {
         }
     }
 
-    /// Whether it has been behind for longer than `patience`.
+    /// Returns true if the follower has been behind for longer than `lag_max`.
     pub(crate) fn lags(&mut self, now: Nanos, end: Offset, patience: Duration) -> bool {
         if self.durable.is_some_and(|durable| durable >= end) {
             self.caught_up = now;
@@ -63,7 +65,8 @@ impl Progress {
         now.since(self.caught_up) > patience
     }
 
-    /// Whether it has been behind for longer than `patience` and did not say a word since. Whoever lives says how far it is.
+    /// Returns true if the follower has been both behind and silent for longer than `lag_max`. A
+    /// live follower that is behind keeps reporting its position.
     pub(crate) fn is_silent(&mut self, now: Nanos, end: Offset, patience: Duration) -> bool {
         self.lags(now, end, patience) && now.since(self.heard) > patience
     }
@@ -82,10 +85,10 @@ mod tests {
         let speaker = Speaker { broker, broker_epoch: 1, session: 1 };
         let mut progress = Progress::new(speaker, at(0));
         progress.reached(at(0), offset(5), offset(5));
-        assert!(!progress.is_silent(at(60), offset(5), patience), "there is nothing to say");
+        assert!(!progress.is_silent(at(60), offset(5), patience), "a caught-up follower need not report");
         assert!(!progress.is_silent(at(62), offset(9), patience));
         progress.heard = at(62);
-        assert!(!progress.is_silent(at(64), offset(9), patience), "it is slow, but there");
+        assert!(!progress.is_silent(at(64), offset(9), patience), "the follower is slow but still fetching");
         assert!(progress.is_silent(at(66), offset(9), patience));
         assert!(progress.lags(at(66), offset(9), patience));
     }

@@ -1,5 +1,5 @@
-//! A follower's connection, at the shard that serves it: which shards have something for it, and whose turn it is to
-//! take that.
+//! A follower's connection on the shard that serves it: tracks which shards have data for the
+//! follower, and serves its fetches in order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -18,20 +18,21 @@ use super::leader::Speaker;
 use crate::partitions::answer::Piece;
 use crate::shard::Shard;
 
-/// Bytes of batches in one answer, one batch excepted.
+/// Maximum bytes of batches in one response; a single batch may exceed it.
 const ANSWER_BYTES: usize = 8 << 20;
 
-/// See the module.
+/// The leader-side session of one follower connection.
 pub(crate) struct Session {
     shard: Weak<Shard>,
-    /// Rises with every connection that this broker accepts.
+    /// The session id, which increases with every connection that this broker accepts.
     number: u64,
-    /// Shards that have a feed for it.
+    /// The shards that have a feed for this session.
     homes: RefCell<BTreeSet<ShardId>>,
-    /// Those of them that have something new.
+    /// The shards whose feeds have pending data.
     rung: RefCell<BTreeSet<ShardId>>,
     wake: Notify,
-    /// Requests that came, and that were answered: one waits at a time, and the next one ends its wait.
+    /// Counts of requests received and completed. Only one request waits at a time; the next one
+    /// ends its wait.
     asked: Cell<u64>,
     answered: Cell<u64>,
 }
@@ -47,7 +48,7 @@ impl Drop for Session {
                 shard.replication.feeds.borrow_mut().remove(&key);
                 continue;
             }
-            // Nobody awaits the answer: a shard that is gone feeds nobody.
+            // No reply is awaited: a stopped shard has no feeds.
             drop(shard.send(home, move |there: Rc<Shard>| {
                 there.replication.feeds.borrow_mut().remove(&key);
                 async {}
@@ -57,7 +58,7 @@ impl Drop for Session {
 }
 
 impl Replication {
-    /// Something is new for a connection that is served here.
+    /// Wakes a session on this shard because the feed on shard `owner` has pending data.
     pub(super) fn ring(&self, session: u64, home: ShardId) {
         let session = self.sessions.borrow().get(&session).and_then(Weak::upgrade);
         if let Some(session) = session {
@@ -68,7 +69,7 @@ impl Replication {
 }
 
 impl Replication {
-    /// Nobody waits for news any more.
+    /// Wakes all waiting replica fetches at shutdown.
     pub(crate) fn stop(&self) {
         let sessions: Vec<Rc<Session>> =
             self.sessions.borrow().values().filter_map(Weak::upgrade).collect();
@@ -77,10 +78,11 @@ impl Replication {
 }
 
 impl Session {
-    /// Begins with the first request of a connection.
+    /// Creates the session on a connection's first request.
     pub(crate) fn new(shard: &Rc<Shard>) -> Rc<Self> {
         let newest = &shard.replication.newest_session;
-        // Of two connections from one shard of a follower the later one is younger on every shard here.
+        // Derive the id from the clock, so that a follower's later connection has the higher id
+        // even if another shard accepts it.
         newest.set(shard.world.now().get().max(newest.get() + 1));
         let session = Rc::new(Self {
             shard: Rc::downgrade(shard),
@@ -96,12 +98,13 @@ impl Session {
         session
     }
 
-    /// Who speaks over it.
+    /// Returns the identity of the follower on this connection.
     pub(crate) fn speaker(&self, broker: protocol::BrokerId, broker_epoch: i64) -> Speaker {
         Speaker { broker, broker_epoch, session: self.number }
     }
 
-    /// Hands on what a follower says to the homes of its partitions, in the order of the calls.
+    /// Forwards a follower's positions to the shards that own the partitions, preserving call
+    /// order.
     pub(crate) fn hear(
         &self,
         shard: &Rc<Shard>,
@@ -110,7 +113,7 @@ impl Session {
         wants: bool,
     ) {
         shard.replication.followers.note(shard.world.now());
-        // A partition that has no home here is refused here.
+        // A partition without an owning shard is rejected by this shard.
         let home_of = |id| shard.view.home(id).unwrap_or(shard.id);
         let mut homes: BTreeSet<ShardId> = entries.iter().map(|it| home_of(it.partition)).collect();
         homes.extend(forgotten.iter().map(|it| home_of(*it)));
@@ -140,14 +143,15 @@ impl Session {
         }
     }
 
-    /// The place of a request in their order.
+    /// Registers a request and returns its sequence number.
     pub(crate) fn enter(&self) -> u64 {
         self.asked.set(self.asked.get() + 1);
         self.wake.notify_all();
         self.asked.get()
     }
 
-    /// Waits for news, until `wait` is over, a newer request comes or the broker stops; then takes what there is.
+    /// Waits until data is available, `wait` elapses, a newer request arrives or the broker stops,
+    /// and then takes the available updates.
     pub(crate) async fn take(
         &self,
         shard: &Rc<Shard>,
@@ -159,7 +163,7 @@ impl Session {
         loop {
             let woken = self.wake.notified();
             if self.answered.get() + 1 < place {
-                // Those before it have not taken theirs.
+                // Earlier requests have not completed yet.
                 woken.await;
                 continue;
             }
@@ -207,7 +211,7 @@ impl Session {
     }
 }
 
-/// Makes it fit to travel between shards.
+/// Converts an update so that it can be sent to another shard.
 fn pack(portion: Portion) -> (protocol::native::replica::Outcome, Vec<Bytes>) {
     (portion.outcome, portion.pieces.into_iter().map(Piece::into_bytes).collect())
 }

@@ -1,4 +1,4 @@
-//! The machines of copying, by themselves and in thousands of random clusters.
+//! Tests the replication state machines in isolation and in thousands of random clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ mod disk;
 
 const STEPS: usize = 400;
 
-/// A small generator, so that a schedule is its seed.
+/// A small PRNG, so that a seed fully determines a schedule.
 struct Dice(u64);
 
 impl Dice {
@@ -38,14 +38,14 @@ impl Dice {
     }
 }
 
-/// Says what happens, if somebody wants to know.
+/// Prints a trace line if `CORELOG_TRACE` is set.
 fn trace(text: impl FnOnce() -> String) {
     if std::env::var_os("CORELOG_TRACE").is_some() {
         println!("{}", text());
     }
 }
 
-/// How often something worth meeting was met.
+/// Counts how often each interesting situation occurred.
 #[derive(Default)]
 struct Marks(BTreeMap<&'static str, u64>);
 
@@ -55,23 +55,23 @@ impl Marks {
     }
 }
 
-/// What must be met by a campaign, or it proves less than it says.
+/// Situations that a test run must reach for its coverage to be meaningful.
 const SOMETIMES: [&str; 18] = [
-    "the last one in sync had lost records",
+    "the last in-sync replica had lost records",
     "a follower truncated",
     "a follower truncated what it had on disk",
-    "a follower began anew where its leader's log starts",
-    "two logs parted",
+    "a follower restarted at its leader's log start offset",
+    "two logs diverged",
     "an eligible replica led",
-    "an append was refused for want of replicas",
-    "an in-sync set was changed by its leader",
-    "a request was refused as stale",
-    "a request came over a connection that had been given up",
-    "a replica was refused that does not serve",
-    "a follower of an older epoch was refused",
-    "a leader did not know that it was replaced",
-    "a process that is gone was refused",
-    "a new leader did not know yet what is committed",
+    "an append was rejected for too few in-sync replicas",
+    "a leader changed an ISR",
+    "an ISR request was rejected as stale",
+    "a request arrived on an abandoned connection",
+    "a fenced replica was rejected as ineligible",
+    "a follower with an older epoch was rejected",
+    "a replaced leader was still acting as leader",
+    "a request from a dead process was rejected",
+    "a new leader's high watermark was not yet current",
     "a broker came back with an empty disk",
     "a new disk had to wait until the old one was fenced",
     "a log lost records that were on its disk",
@@ -102,7 +102,7 @@ fn nothing_committed_is_ever_lost() {
             Ok(count) => acked += count,
             Err(panic) => {
                 eprintln!(
-                    "failed in schedule {count}; again: CORELOG_SEED={seed} cargo test -p broker nothing_committed_is_ever_lost"
+                    "failed in schedule {count}; reproduce with: CORELOG_SEED={seed} cargo test -p broker nothing_committed_is_ever_lost"
                 );
                 std::panic::resume_unwind(panic);
             }
@@ -113,17 +113,17 @@ fn nothing_committed_is_ever_lost() {
         println!("{count:>8} {what}");
     }
     for what in SOMETIMES {
-        assert!(marks.0.contains_key(what), "never: {what}");
+        assert!(marks.0.contains_key(what), "situation never reached: {what}");
     }
     assert!(acked > schedules(), "hardly anything was acknowledged");
 }
 
-/// One schedule; returns how many records were acknowledged.
+/// Runs one schedule and returns the number of acknowledged records.
 fn run(seed: u64, marks: &mut Marks) -> u64 {
     let mut cluster = Cluster::new(Dice::new(seed));
     cluster.marks = std::mem::take(marks);
     let mut witness = Witness::new(cluster.parts);
-    // Some days are worse than others.
+    // Vary the fault rate between schedules.
     let trouble = 4 + cluster.dice.roll(60);
     for step in 0..STEPS {
         cluster.now = cluster.now + Duration::from_millis(cluster.dice.number() % 60);
@@ -142,7 +142,7 @@ fn run(seed: u64, marks: &mut Marks) -> u64 {
     cluster.acked.iter().map(|acked| acked.len() as u64).sum()
 }
 
-/// Something that happens all the time.
+/// Performs one random step of normal operation.
 fn go_on(cluster: &mut Cluster, witness: &mut Witness) {
     let (at, part) = (cluster.dice.roll(cluster.nodes.len()), cluster.dice.roll(cluster.parts));
     let what = cluster.dice.roll(100);
@@ -151,7 +151,7 @@ fn go_on(cluster: &mut Cluster, witness: &mut Witness) {
         return;
     }
     if !cluster.nodes[at].is_up {
-        // Sooner or later the controller misses its heartbeats.
+        // The controller eventually notices the missing heartbeats.
         if what < 55 {
             cluster.fence(at);
         }
@@ -180,7 +180,7 @@ fn go_on(cluster: &mut Cluster, witness: &mut Witness) {
     }
 }
 
-/// Something that should not happen.
+/// Injects one random fault.
 fn disturb(cluster: &mut Cluster) {
     let (at, part) = (cluster.dice.roll(cluster.nodes.len()), cluster.dice.roll(cluster.parts));
     if !cluster.nodes[at].is_up {
@@ -188,7 +188,7 @@ fn disturb(cluster: &mut Cluster) {
             0 if can_lose(cluster, at) => cluster.wipe(at),
             1 if can_lose(cluster, at) => cluster.damage(at, part),
             2 if can_lose(cluster, at) => {
-                // It is back before anybody has noticed that it was gone, and has less than before.
+                // The broker restarts with lost records before its absence is noticed.
                 cluster.damage(at, part);
                 cluster.fence(at);
                 cluster.start(at);
@@ -203,7 +203,7 @@ fn disturb(cluster: &mut Cluster) {
         0..3 => cluster.fence(at),
         3..6 => cluster.crash(at),
         6..9 => cluster.reconnect(at),
-        // The power fails everywhere.
+        // Power failure on all brokers.
         _ if cluster.dice.one_in(4) => {
             (0..cluster.nodes.len())
                 .filter(|it| cluster.nodes[*it].is_up)
@@ -215,8 +215,9 @@ fn disturb(cluster: &mut Cluster) {
     }
 }
 
-/// Whether the cluster can bear that a broker loses records: somebody else must have everything that is committed, and
-/// fewer brokers than `min.insync.replicas` may have lost something that the controller does not know of (KIP-966).
+/// Returns true if the cluster can tolerate data loss on this broker: another replica must have all
+/// committed records, and fewer than `min.insync.replicas` brokers may have losses unknown to the
+/// controller (KIP-966).
 fn can_lose(cluster: &Cluster, at: usize) -> bool {
     let lossy = cluster.nodes.iter().filter(|node| node.lost != Lost::Nothing).count();
     (0..cluster.parts).all(|part| {
@@ -229,7 +230,7 @@ fn can_lose(cluster: &Cluster, at: usize) -> bool {
     })
 }
 
-/// All is well again: everything must come to rest, with everybody in sync.
+/// Stops injecting faults; the cluster must then converge with all replicas in sync.
 fn heal(cluster: &mut Cluster, witness: &mut Witness) {
     cluster.is_calm = true;
     for round in 0..400 {

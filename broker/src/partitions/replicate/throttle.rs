@@ -1,9 +1,9 @@
-//! Followers that are not in sync are held to a rate where an operator wants it (KIP-73), so that a large copy leaves disks
-//! and network to the clients.
+//! Replication quotas for out-of-sync followers (KIP-73), so that a large catch-up leaves disk and
+//! network capacity for clients.
 //!
-//! Leaders alone hold back. They know both rates from the metadata: what a broker may send to such followers
-//! (`leader.replication.throttled.rate`), and what one of these may receive (`follower.replication.throttled.rate`), of which
-//! each of its leaders takes an equal share.
+//! Only leaders throttle. They read both rates from the metadata: the rate at which a broker may
+//! send to throttled followers (`leader.replication.throttled.rate`), and the rate at which such a
+//! follower may receive (`follower.replication.throttled.rate`), which its leaders share equally.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,20 +19,21 @@ use crate::partitions::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::settings;
 
-/// Followers are told apart by their number modulo this. Those that share a place share its rate as well.
+/// Followers are tracked by broker id modulo this number. Followers in the same slot share one
+/// rate.
 const PLACES: usize = 64;
-/// However much is owed, rates may have changed after this time.
+/// Upper bound on one pause, because the rates may have changed by then.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// For how long what was sent has used up the rates, in nanoseconds of [`Nanos`]. All shards of a broker share it; only copies
-/// that are held back write to it.
+/// The times, as [`Nanos`], until which the bytes already sent have used up each rate. Shared by
+/// all shards of a broker; only throttled replication writes to it.
 #[derive(Debug)]
 pub(crate) struct Pace {
     sent_until: AtomicU64,
     received_until: [AtomicU64; PLACES],
 }
 
-/// What holds for one follower's copy of a partition, in bytes a second; `None` is no limit.
+/// The throttle rates for one follower's replica, in bytes per second; `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rates {
     sending: Option<u64>,
@@ -40,7 +41,7 @@ pub(super) struct Rates {
 }
 
 impl Default for Pace {
-    /// Nothing was sent yet.
+    /// Creates a throttle with no bytes recorded.
     fn default() -> Self {
         Self {
             sent_until: AtomicU64::new(0),
@@ -50,20 +51,20 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// How long to send nothing to `follower`, if it has had what it may have for now.
+    /// Returns how long to pause sending to `follower`, if its rate is exceeded.
     pub(super) fn pause(&self, now: Nanos, follower: BrokerId, rates: Rates) -> Option<Duration> {
         let owed = self.places(follower, rates).map(|(until, _)| until.load(Ordering::Relaxed));
         let until = owed.max().filter(|until| *until > now.get())?;
         Some(Duration::from_nanos(until - now.get()).min(PAUSE_MAX))
     }
 
-    /// `bytes` were sent to `follower`.
+    /// Records that `bytes` were sent to `follower`.
     pub(super) fn pay(&self, now: Nanos, follower: BrokerId, rates: Rates, bytes: usize) {
         for (until, rate) in self.places(follower, rates) {
             let cost = u128::from(bytes as u64) * 1_000_000_000 / u128::from(rate.max(1));
             let cost = u64::try_from(cost).unwrap_or(u64::MAX);
             let paid = |until: u64| Some(until.max(now.get()).saturating_add(cost));
-            // It never refuses.
+            // Cannot fail: the closure always returns `Some`.
             let _before = until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, paid);
         }
     }
@@ -76,8 +77,9 @@ impl Pace {
     }
 }
 
-/// What holds for `follower`'s copy of `partition`, which is led here. `None`: it is not held back. `feeders` says how many
-/// brokers the follower copies from.
+/// Returns the throttle rates for `follower`'s replica of `partition`, which this broker leads, or
+/// `None` if it is not throttled. `throttled_leader_count` returns how many leaders share the
+/// follower's rate.
 pub(super) fn rates(
     shard: &Shard,
     partition: &Partition,
@@ -105,18 +107,18 @@ pub(super) fn rates(
 }
 
 fn rate(layers: &Layers<'_>, name: &str) -> Option<u64> {
-    // As much as can be said is no limit.
+    // The maximum value means unlimited.
     layers.number(name).filter(|rate| *rate < i64::MAX.unsigned_abs())
 }
 
-/// Whether `follower` holds the partition and is not in sync.
+/// Returns true if `follower` is a replica of the partition but not in the ISR.
 fn is_behind(image: &Image, id: TopicPartition, follower: BrokerId) -> bool {
     image.partition(id.topic, id.index).is_some_and(|placed| {
         placed.replicas.contains(&follower) && !placed.in_sync.contains(&follower)
     })
 }
 
-/// How many brokers lead partitions that `follower` copies at a limited rate.
+/// Counts the brokers that lead partitions which `follower` replicates under a throttle.
 pub(super) fn feeders(image: &Image, follower: BrokerId) -> u64 {
     let mut leaders = BTreeSet::new();
     for topic in image.topics() {
@@ -155,7 +157,7 @@ mod tests {
         assert_eq!(pace.pause(at(1), id(2), rates), Some(Duration::from_millis(500)));
         assert_eq!(pace.pause(at(401), id(3), rates), Some(Duration::from_millis(100)));
         assert_eq!(pace.pause(at(501), id(2), rates), None);
-        // Time in which nothing was sent is not saved up.
+        // Idle time does not accumulate as credit.
         pace.pay(at(10_000), id(2), rates, 5_000_000);
         assert_eq!(pace.pause(at(10_000), id(2), rates), Some(PAUSE_MAX));
         assert_eq!(pace.pause(at(14_900), id(2), rates), Some(Duration::from_millis(100)));

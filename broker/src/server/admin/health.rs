@@ -1,10 +1,10 @@
-//! What probes ask. Each question has an answer of its own, because each has a consequence of its own:
+//! Health probes. Each has its own endpoint, because a failure of each has a different consequence:
 //!
-//! | path | asks | who is answered 503 |
+//! | path | checks | consequence of a 503 |
 //! |---|---|---|
-//! | `/health/live` | does every shard still take work? | is restarted: so neither a full disk nor a lost cluster counts |
-//! | `/health/ready` | may clients, and whoever restarts brokers one by one, count on this one? | is waited for |
-//! | `/health` | is anything wrong with this process? | is looked at |
+//! | `/health/live` | every shard still processes work | the process is restarted, so a full disk or an unreachable cluster does not fail it |
+//! | `/health/ready` | clients and rolling restarts can rely on this broker | clients and rolling restarts wait |
+//! | `/health` | this process has no fault | an operator investigates |
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use runtime::ShardId;
 use super::response;
 use crate::shard::Shard;
 
-/// A shard that takes no work for so long is stuck.
+/// A shard that processes no work for this long is considered stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// Which of them is asked.
+/// The kind of health probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Question {
     Live,
@@ -30,7 +30,7 @@ pub(super) enum Question {
 }
 
 impl Question {
-    /// What a path asks.
+    /// Returns the probe served at `path`.
     pub(super) fn of(path: &str) -> Option<Self> {
         match path {
             "/health/live" => Some(Self::Live),
@@ -41,7 +41,7 @@ impl Question {
     }
 }
 
-/// The whole response.
+/// Runs a probe and returns the complete HTTP response.
 pub(super) async fn answer(shard: &Rc<Shard>, question: Question) -> Vec<u8> {
     let (status, problems) = match question {
         Question::Live => ("stuck", stuck(shard).await),
@@ -65,7 +65,8 @@ pub(super) async fn answer(shard: &Rc<Shard>, question: Question) -> Vec<u8> {
     response("503 Service Unavailable", "application/json", &body)
 }
 
-/// The shards that take no work. Those that have ended have stopped, or the process will.
+/// Describes the shards that process no work. A shard that has exited is not reported: it was
+/// stopped, or the process is about to exit.
 async fn stuck(shard: &Rc<Shard>) -> Vec<String> {
     let mut found = Vec::new();
     for id in ShardId::all(shard.count()) {
@@ -77,7 +78,7 @@ async fn stuck(shard: &Rc<Shard>) -> Vec<String> {
     found
 }
 
-/// The shards whose disk has failed.
+/// Describes the shards whose disk has failed.
 async fn fenced(shard: &Rc<Shard>) -> Vec<String> {
     let mut found = Vec::new();
     for id in ShardId::all(shard.count()) {
@@ -92,8 +93,8 @@ async fn fenced(shard: &Rc<Shard>) -> Vec<String> {
     found
 }
 
-/// What `ours` lacks to have its full part in the cluster. Were another broker stopped now, its partitions could be without a
-/// leader that has everything.
+/// Lists the reasons why broker `own_id` is not fully participating in the cluster. While there are
+/// any, stopping another broker could leave partitions without a leader that has all records.
 fn absent(image: &Image, ours: BrokerId, is_cut_off: bool) -> Vec<String> {
     let mut found = Vec::new();
     if is_cut_off {
@@ -102,7 +103,8 @@ fn absent(image: &Image, ours: BrokerId, is_cut_off: bool) -> Vec<String> {
     if image.broker(ours).is_none_or(|broker| broker.state != BrokerState::Serving) {
         found.push("the controller does not consider this broker active".to_owned());
     }
-    // A replica that a reassignment brings may take hours, and nobody counts on it yet.
+    // Ignore replicas being added by a reassignment: they may take hours to catch up, and no
+    // partition depends on them yet.
     let is_behind = |it: &&Partition| {
         it.replicas.contains(&ours) && !it.in_sync.contains(&ours) && !it.adding.contains(&ours)
     };
@@ -124,7 +126,7 @@ mod tests {
         BrokerId::new(number).expect("not negative")
     }
 
-    /// Broker 1 in a state, and a partition of brokers 1 and 2.
+    /// Builds an image with broker 1 in `state` and one partition on brokers 1 and 2.
     fn image(state: BrokerState, in_sync: &[i32], adding: &[i32]) -> Image {
         let ids = |numbers: &[i32]| numbers.iter().copied().map(id).collect::<Vec<_>>();
         let (topic, directory) = (TopicId::new([1; 16]), [0; 16]);
@@ -155,7 +157,7 @@ mod tests {
             Record::Partition(partition),
         ];
         let mut image = Image::new();
-        image.apply_all(&records).expect("sound records");
+        image.apply_all(&records).expect("valid records");
         image
     }
 
@@ -165,7 +167,7 @@ mod tests {
         let absent = |image, is_cut_off| absent(&image, id(1), is_cut_off).join("; ");
         assert_eq!(absent(image(Serving, &[1, 2], &[]), false), "");
         assert_eq!(absent(image(Serving, &[2], &[]), false), "1 replicas here are not in sync");
-        assert_eq!(absent(image(Serving, &[2], &[1]), false), "", "a reassignment brings it");
+        assert_eq!(absent(image(Serving, &[2], &[1]), false), "", "the replica is being added by a reassignment");
         for state in [Fenced, Leaving] {
             assert!(absent(image(state, &[1, 2], &[]), false).contains("does not consider"));
         }

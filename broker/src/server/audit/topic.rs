@@ -1,7 +1,9 @@
-//! The audit log as a topic (`audit-topic = true`): a JSON object for each event, in one partition that only brokers append to.
+//! Writes the audit log to a topic (`audit-topic = true`): one JSON object per event, in a single
+//! partition that only brokers append to.
 //!
-//! No request waits for it. Events queue on their shard, and are written in order and at least once. While the queue is full
-//! new ones are left out and counted, and an event `lost` says how many; the broker's own log has them all the same.
+//! Requests never wait for these writes. Events are queued per shard and written in order, at least
+//! once. While the queue is full, new events are dropped and counted, and a `lost` event reports
+//! the count; the broker's own log still has them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,29 +24,30 @@ use crate::partitions::scatter;
 use crate::shard::Shard;
 use crate::shard::metrics::Count;
 
-/// Bytes of events that wait on one shard: some 20,000 of them.
+/// Maximum bytes of queued events per shard, about 20,000 events.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
-/// Beyond so many only changes find room: anybody can cause other events.
+/// Above this queue size only change events are accepted, because any client can trigger the other
+/// kinds.
 const COMMON_BYTES_MAX: usize = 3 << 20;
-/// No more events are added to a batch of so many bytes.
+/// A batch is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// The pause before a batch is tried again.
+/// Backoff before retrying a batch.
 const AGAIN: Duration = Duration::from_millis(250);
-/// How long a broker that stops waits for the topic.
+/// How long shutdown waits for the queued events to be written.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// Events that are not in the topic yet.
+/// Events waiting to be written to the topic.
 #[derive(Default)]
 pub(super) struct Queue {
     events: RefCell<VecDeque<String>>,
     bytes: Cell<usize>,
-    /// Left out since that was last said.
+    /// Events dropped since the last `lost` event.
     lost: Cell<u64>,
     changed: Notify,
 }
 
 impl Queue {
-    /// False if there is no room for it.
+    /// Queues an event. Returns false if the queue is full.
     fn push(&self, event: String, bytes_max: usize) -> bool {
         if self.bytes.get() >= bytes_max {
             self.lost.set(self.lost.get() + 1);
@@ -56,7 +59,7 @@ impl Queue {
         true
     }
 
-    /// The oldest events as a batch, and how many they are.
+    /// Builds a batch from the oldest events and returns it with its event count.
     fn batch(&self, now_ms: i64) -> (Bytes, usize) {
         let mut builder = BatchBuilder::new(Compression::None);
         for event in self.events.borrow().iter() {
@@ -70,7 +73,8 @@ impl Queue {
         (bytes.into(), builder.record_count() as usize)
     }
 
-    /// So many of the oldest are in the topic. Gives how many were left out, once there is room to say so.
+    /// Removes the `count` oldest events after they were written. Returns the number of dropped
+    /// events once there is space for a `lost` event, otherwise 0.
     fn written(&self, count: usize) -> u64 {
         let bytes: usize = self.events.borrow_mut().drain(..count).map(|it| it.len()).sum();
         self.bytes.set(self.bytes.get() - bytes);
@@ -85,7 +89,7 @@ impl Queue {
     }
 }
 
-/// Queues an event, if there is to be a topic. `fields` makes a JSON object.
+/// Queues an event if the audit topic is enabled. `fields` must return a JSON object.
 pub(super) fn note(shard: &Shard, event: &str, fields: impl FnOnce() -> Value) {
     if shard.config.authorization.as_ref().is_some_and(|it| it.audit_topic) {
         push(shard, event, fields());
@@ -103,7 +107,7 @@ fn push(shard: &Shard, event: &str, mut all: Value) {
     }
 }
 
-/// Writes what is queued, for as long as the shard lives.
+/// Writes queued events to the topic until the shard stops.
 pub(crate) async fn write_all(shard: Rc<Shard>) {
     let queue = &shard.audit.queue;
     let mut complaint = None;
@@ -133,12 +137,12 @@ async fn write(shard: &Rc<Shard>, batch: Bytes) -> Result<(), ErrorCode> {
     append_own(shard, id, leader, batch).await
 }
 
-/// The broker stops: waits a moment for what is queued.
+/// Waits briefly at shutdown for the queued events to be written.
 pub(crate) async fn drain(shard: &Shard) {
     let queue = &shard.audit.queue;
     if shard.world.timeout(DRAIN_MAX, queue.until(VecDeque::is_empty)).await.is_err() {
         let events = queue.events.borrow().len();
-        tracing::warn!(topic = AUDIT, events, "events of the audit log are in this log only");
+        tracing::warn!(topic = AUDIT, events, "audit events were not written to the topic before shutdown; they are in this log only");
     }
 }
 
@@ -155,7 +159,7 @@ mod tests {
         assert!(taken.eq(0..room));
         let (batch, count) = queue.batch(0);
         assert!((BATCH_BYTES..BATCH_BYTES + 2_048).contains(&batch.len()));
-        assert_eq!(queue.batch(0), (batch, count), "they stay until they are written");
+        assert_eq!(queue.batch(0), (batch, count), "events stay queued until they are written");
         assert_eq!(queue.written(count), 7);
         assert_eq!(queue.events.borrow()[0].trim(), count.to_string());
         assert!(queue.push("one more".to_owned(), QUEUE_BYTES_MAX));

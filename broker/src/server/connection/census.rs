@@ -1,4 +1,4 @@
-//! How many connections the whole broker has, altogether and from each address.
+//! Broker-wide connection counts, in total and per IP address.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use super::log_limiter::LogLimiter;
 
-/// Addresses are counted by their hash, so that this needs no lock and does not grow. Two that share
-/// a place share its limit; which ones do, nobody outside can know.
+/// Addresses are counted in hash buckets, which needs no lock and bounded memory. Addresses in the
+/// same bucket share its limit; the hash is randomly keyed, so clients cannot predict collisions.
 const PLACES: usize = 8_192;
 
-/// Shared by all shards. It is written once per connection, so sharing it costs nothing.
+/// Connection counts shared by all shards. Updated only when a connection opens or closes, so
+/// contention is negligible.
 #[derive(Debug)]
 pub(crate) struct Census {
     total: AtomicUsize,
@@ -20,7 +21,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// Nobody is connected.
+    /// Creates zeroed counts.
     pub(crate) fn new() -> Self {
         let by_address = (0..PLACES).map(|_| AtomicU32::new(0)).collect();
         Self {
@@ -31,7 +32,8 @@ impl Census {
         }
     }
 
-    /// Counts a connection in, unless the broker or its address has as many as it may: `most` of all, and of `ip`.
+    /// Counts a new connection, or returns false if that would exceed `limits`: the broker's total
+    /// and the per-address limit.
     pub(crate) fn enter(&self, ip: IpAddr, most: (usize, usize)) -> bool {
         if self.total.fetch_add(1, Ordering::Relaxed) < most.0 {
             let before = self.place(ip).fetch_add(1, Ordering::Relaxed);
@@ -44,7 +46,7 @@ impl Census {
         false
     }
 
-    /// Counts a connection out that [`Census::enter`] counted in.
+    /// Removes a connection that [`ConnectionCounts::enter`] counted.
     pub(crate) fn leave(&self, ip: IpAddr) {
         self.place(ip).fetch_sub(1, Ordering::Relaxed);
         self.total.fetch_sub(1, Ordering::Relaxed);
@@ -79,9 +81,9 @@ mod tests {
             assert!(census.enter(ip(1), most));
         }
         assert!(!census.enter(ip(1), most));
-        // Another address, at another place.
+        // Pick an address in a different bucket.
         let other = (2..50).find(|n| !std::ptr::eq(census.place(ip(*n)), census.place(ip(1))));
-        let other = ip(other.expect("48 addresses do not share one of 8192 places"));
+        let other = ip(other.expect("48 addresses do not share one of 8192 buckets"));
         assert!(census.enter(other, most));
         assert!(census.enter(other, most));
         assert!(!census.enter(other, most), "the broker is full");

@@ -1,5 +1,5 @@
-//! What comes before the first request where a listener speaks TLS: who is connected, and the two halves that it is read
-//! from and written to.
+//! The TLS handshake of a new connection, which yields the client's principal and the connection's
+//! read and write halves.
 
 use std::rc::Rc;
 
@@ -14,24 +14,24 @@ use crate::server::caller::Principal;
 use crate::shard::Shard;
 use crate::shard::listener::Listener;
 
-/// Why a connection ended before its first request.
+/// Why a connection was closed before its first request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotAdmitted {
     #[error("the TLS handshake failed: {0}")]
     Handshake(#[from] HandshakeError),
-    #[error("the name in its certificate cannot be read")]
+    #[error("the subject of the client certificate cannot be parsed")]
     Nameless,
-    #[error("no mapping rule fits its certificate, {0}")]
+    #[error("no mapping rule matches the client certificate {0}")]
     Unmapped(String),
 }
 
-/// A connection that can be read from and written to.
+/// An established connection, ready for requests.
 pub(crate) struct Open {
     pub(crate) receiver: Receiver,
     pub(crate) sender: Sender,
-    /// The user whom its certificate names.
+    /// The principal derived from the client certificate, or the anonymous principal.
     pub(crate) principal: Principal,
-    /// The brokers as which it may speak, if it proves to be one.
+    /// The broker ids that the peer may claim once it authenticates as a broker.
     pub(crate) nodes: Nodes,
 }
 
@@ -42,7 +42,8 @@ pub(crate) fn plain(stream: Stream) -> Open {
     Open { receiver, sender, principal: Principal::anonymous(), nodes: Nodes::default() }
 }
 
-/// Opens a connection to a listener with TLS. Whoever takes too long is closed by the registry.
+/// Performs the TLS handshake if the listener has a certificate. The connection registry closes
+/// connections that take too long.
 pub(crate) async fn secured(
     shard: &Rc<Shard>,
     stream: Stream,
@@ -55,7 +56,7 @@ pub(crate) async fn secured(
     match &opened {
         Ok(Open { principal, .. }) if *principal == Principal::anonymous() => {}
         Ok(Open { principal, .. }) => audit::logged_in(shard, peer, &principal.name, "SSL"),
-        // Probes connect and go.
+        // Not audited: health probes connect and disconnect immediately.
         Err(NotAdmitted::Handshake(HandshakeError::Lost(_))) => {}
         Err(reason) => audit::login_failed(shard, peer, "", &reason.to_string()),
     }

@@ -1,11 +1,13 @@
-//! What has arrived from a peer and is not a whole frame yet.
+//! Buffers the bytes received from a peer until they form a complete frame.
 //!
-//! A peer is lent memory as it has earned it: a first read gets 4 KiB, and a frame may reserve as
-//! much at once as this peer has completed before, else no more than what has arrived already. A
-//! frame beyond 64 KiB takes its whole size from the shard's request memory before it grows.
+//! Memory is granted according to the peer's history: the first read gets 4 KiB, and a frame may
+//! reserve at once as much as the peer's largest completed frame, or otherwise as much as has
+//! already arrived. A frame over 64 KiB acquires its full size from the shard's request memory
+//! before the buffer grows.
 //!
-//! A large frame with records has memory of its own, in which they lie as they would on the disk: the
-//! log keeps them there instead of copying them. Its peer must have completed one half as large.
+//! A large frame with records gets a dedicated buffer in which the records are block-aligned, so
+//! the log can keep them without copying. This requires that the peer has completed a frame at
+//! least half as large.
 
 use std::future::pending;
 use std::io;
@@ -17,27 +19,27 @@ use runtime::{Frame, World};
 use security::stream::Receiver;
 use storage::limits::KEEP_BYTES;
 
-/// The first room a peer gets, and what an idle one keeps.
+/// The initial buffer capacity, which an idle connection also keeps.
 const ROOM_MIN: usize = 4 * 1024;
-/// The most room offered to the socket beyond the frame under way.
+/// Maximum read-ahead capacity beyond the current frame.
 const ROOM_MAX: usize = 64 * 1024;
-/// An empty buffer larger than this is given up when the peer falls silent.
+/// An empty buffer larger than this is released when the connection is idle.
 const IDLE_BYTES: usize = 256 * 1024;
-/// Silence after which a large empty buffer is given up.
+/// Idle time after which a large empty buffer is released.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// What stands at the front.
+/// The state of the first frame in the buffer.
 pub(super) enum Front {
-    /// A whole frame, taken out.
+    /// A complete frame, removed from the buffer.
     Frame(Bytes),
-    /// So many bytes of a frame of so many.
+    /// An incomplete frame: `have` of `total` bytes have arrived.
     Part { have: usize, total: usize },
-    /// Nothing.
+    /// The buffer is empty.
     Empty,
 }
 
-/// How much of a frame may have come when `have` bytes of it were received: the others wait in the kernel until they are worth a
-/// call. See [`Receiver::expect`].
+/// Upper estimate of how much of a frame has arrived when `have` bytes have been read. The kernel
+/// holds further bytes until there are enough for a read: see [`Receiver::expect`].
 fn seen(have: usize, total: usize) -> usize {
     (have + ROOM_MAX).min(total)
 }
@@ -45,19 +47,20 @@ fn seen(have: usize, total: usize) -> usize {
 /// A connection's receive buffer.
 pub(super) struct Intake {
     buffer: BytesMut,
-    /// The frame under way, if it has memory of its own; the buffer is empty then.
+    /// The current frame, if it has a dedicated buffer; `buffer` is then empty.
     large: Option<Frame>,
-    /// The last frame had memory of its own. Probably the next one will, and whatever of it went to
-    /// the buffer first must be moved.
+    /// Whether the last frame had a dedicated buffer. The next one probably will too, so read ahead
+    /// less: those bytes would have to be copied.
     was_large: bool,
     trusted_bytes: usize,
-    /// What is missing of the frame in the buffer, if this peer has completed one as large before.
+    /// Bytes still missing from the buffered frame, or 0 unless the peer has completed a frame this
+    /// large before.
     missing: usize,
     loan: Option<Permit>,
 }
 
 impl Intake {
-    /// Empty; takes no memory before the first read.
+    /// Creates an empty buffer, which allocates nothing before the first read.
     pub(super) fn new() -> Self {
         Self {
             buffer: BytesMut::new(),
@@ -69,7 +72,7 @@ impl Intake {
         }
     }
 
-    /// Takes the next frame out. `measure` tells a frame's whole length from its beginning.
+    /// Takes the next frame. `measure` returns a frame's total length given its first bytes.
     pub(super) fn take(
         &mut self,
         measure: impl FnOnce(&[u8]) -> Result<Option<usize>, String>,
@@ -102,8 +105,8 @@ impl Intake {
         }
     }
 
-    /// Makes room for what is missing of a frame of `total` bytes. `records_at` tells from a frame's
-    /// beginning where its records begin.
+    /// Reserves space for the rest of a frame of `total` bytes. `records_at` returns the position
+    /// of the records given the frame's first bytes.
     pub(super) async fn make_room(
         &mut self,
         total: usize,
@@ -119,7 +122,7 @@ impl Intake {
             self.loan = None;
             self.loan = Some(memory.acquire(total as u64).await);
         }
-        // A peer's batches are of nearly the same size.
+        // A peer's batches tend to be of similar size.
         if total >= KEEP_BYTES
             && total / 2 <= self.trusted_bytes
             && let Some(at) = records_at(&self.buffer)
@@ -134,15 +137,15 @@ impl Intake {
         }
         let ahead = if self.was_large { ROOM_MIN } else { self.trusted_bytes.min(ROOM_MAX) };
         if missing > ahead {
-            // Exactly to the frame's end: what follows it would have to be moved.
+            // Reserve exactly up to the frame's end; bytes after it would have to be moved.
             self.buffer.reserve(missing.min(self.trusted_bytes.max(self.buffer.len())));
         } else {
             self.buffer.reserve(ahead);
         }
     }
 
-    /// Receives what comes behind a frame that is being handled, as far as there is room for it: then it waits for ever.
-    /// 0 is the end.
+    /// Reads the bytes that follow the frame being handled. Never completes once the buffer is
+    /// full. Returns 0 at end of stream.
     pub(super) async fn read_ahead(&mut self, receiver: &mut Receiver) -> io::Result<usize> {
         if self.buffer.len() == self.buffer.capacity() {
             if self.buffer.len() >= self.trusted_bytes.min(ROOM_MAX) {
@@ -154,7 +157,7 @@ impl Intake {
         receiver.read_buf(&mut self.buffer).await
     }
 
-    /// Receives what has arrived; 0 is the end.
+    /// Reads the available bytes. Returns 0 at end of stream.
     pub(super) async fn read(
         &mut self,
         world: &World,

@@ -1,4 +1,4 @@
-//! The connections a shard has, and the clock that ends those which hang or sleep.
+//! Tracks a shard's connections and closes those that are idle or too slow.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -19,41 +19,42 @@ use crate::shard::limits::{self, Limit};
 use crate::shard::metrics::Count;
 use crate::shard::settings;
 
-/// A frame that is incomplete for this long must have come at [`TRICKLE_BYTES_PER_MS`].
+/// A frame that is still incomplete after this time must have arrived at [`TRICKLE_BYTES_PER_MS`]
+/// or faster.
 const TRICKLE_AFTER: Duration = Duration::from_secs(5);
-/// 4 KiB a second.
+/// The minimum receive rate, 4 KiB per second.
 const TRICKLE_BYTES_PER_MS: u128 = 4;
-/// The pace, 1 MB a second, that gives a large frame more time than [`Limits::frame`].
+/// The rate, 1 MB per second, used to extend [`Limits::frame`] for large frames.
 const PACE_BYTES_PER_US: usize = 1;
-/// The part of a shard's connections that strangers may take up.
+/// Unauthenticated connections may use at most one in this many of a shard's connection slots.
 const STRANGERS_PART: usize = 4;
 
 /// The connections of one shard.
 pub(crate) struct Registry {
     entries: RefCell<Map<u64, Rc<Entry>>>,
-    /// Those of them that have not proven who they are, and must, the oldest first.
+    /// Ids of the connections that still have to authenticate, oldest first.
     strangers: RefCell<BTreeSet<u64>>,
     next_id: Cell<u64>,
-    /// What logins were compared with last.
+    /// The SCRAM credentials that the sessions were last checked against.
     credentials: RefCell<Rc<ScramCredentials>>,
-    /// The last connection has left.
+    /// Notified when the last connection closes.
     empty: Notify,
-    /// The connections of all shards.
+    /// Connection counts across all shards.
     pub(super) census: Arc<Census>,
 }
 
 struct Entry {
     closer: Closer,
     last_beat: Cell<Nanos>,
-    /// Since when a frame is incomplete, how much of it is here, and how much it will be.
+    /// For an incomplete frame: when it started, the bytes received, and its total size.
     frame: Cell<Option<(Nanos, usize, usize)>>,
-    /// Since when it owes a proof of who it is.
+    /// Since when the connection has been waiting to authenticate.
     stranger_since: Cell<Option<Nanos>>,
-    /// By what its client is logged in, where it must be.
+    /// The connection's SASL session, if the listener requires SASL.
     login: OnceCell<Rc<Login>>,
 }
 
-/// A connection's place in the registry; leaving is dropping it.
+/// A connection's entry in the registry, removed on drop.
 pub(crate) struct Pulse {
     shard: Rc<Shard>,
     id: u64,
@@ -62,7 +63,7 @@ pub(crate) struct Pulse {
 }
 
 impl Registry {
-    /// No connections yet; `census` is shared by the registries of all shards.
+    /// Creates an empty registry. `counts` is shared by the registries of all shards.
     pub(crate) fn new(census: Arc<Census>) -> Self {
         Self {
             entries: RefCell::new(Map::default()),
@@ -74,9 +75,11 @@ impl Registry {
         }
     }
 
-    /// Takes a connection in, or not: then a limit is reached. A stranger has to prove who he is before [`Pulse::admit`],
-    /// within a time of his own. There are only so many of them at a time: the one that takes longest makes room, so that
-    /// those who stall keep nobody out.
+    /// Registers a connection, or returns `None` if a connection limit is reached.
+    ///
+    /// An unauthenticated connection must reach [`ConnectionHandle::admit`] within the
+    /// authentication timeout. Their number is limited: the oldest is closed to admit a new one, so
+    /// stalled clients cannot lock others out.
     pub(crate) fn enter(
         &self,
         shard: &Rc<Shard>,
@@ -132,7 +135,7 @@ impl Registry {
         }
     }
 
-    /// Waits until there is none.
+    /// Waits until all connections have closed.
     pub(crate) async fn emptied(&self) {
         while !self.entries.borrow().is_empty() {
             self.empty.notified().await;
@@ -144,13 +147,13 @@ impl Registry {
         self.census.total()
     }
 
-    /// How many connections there are.
+    /// The number of open connections.
     pub(crate) fn len(&self) -> usize {
         self.entries.borrow().len()
     }
 
-    /// Ends the connections that were silent, or drip-feed a frame, for longer than they may, and those whose users have
-    /// lost the credential that they logged in by.
+    /// Closes connections that have been idle too long or send a frame too slowly, and those whose
+    /// SCRAM credential was changed or deleted.
     pub(crate) fn sweep(&self, shard: &Shard, now: Nanos) {
         let limits = &shard.config.limits;
         let image = shard.view.image();
@@ -171,14 +174,14 @@ impl Registry {
         }
     }
 
-    /// Stops reading from every connection; what they are owed is still sent.
+    /// Stops reading from every connection; pending responses are still sent.
     pub(crate) fn stop_reading(&self) {
         for entry in self.entries.borrow().values() {
             entry.closer.shutdown(Shutdown::Read);
         }
     }
 
-    /// Ends every connection.
+    /// Closes every connection.
     pub(crate) fn close_all(&self) {
         for entry in self.entries.borrow().values() {
             entry.closer.shutdown(Shutdown::Both);
@@ -190,7 +193,7 @@ impl Entry {
     fn overdue(&self, limits: &Limits, now: Nanos) -> Option<Count> {
         if let Some((began, have, total)) = self.frame.get() {
             let spent = now.since(began);
-            // A large frame gets the time its size needs at a modest pace.
+            // Allow a large frame extra time in proportion to its size.
             let allowed =
                 limits.frame() + Duration::from_micros((total / PACE_BYTES_PER_US) as u64);
             let trickles =
@@ -207,31 +210,32 @@ impl Entry {
 }
 
 impl Pulse {
-    /// Something was received or sent.
+    /// Resets the idle timer after bytes were received or sent.
     pub(crate) fn beat(&self, now: Nanos) {
         self.entry.last_beat.set(now);
     }
 
-    /// The client must log in, and stays only as long as its login does.
+    /// Attaches the SASL session, so that the connection is closed if its credential is revoked.
     pub(crate) fn expect_login(&self, login: Rc<Login>) {
-        // It is told once, before the first request.
+        // Set only once, before the first request.
         let _first = self.entry.login.set(login);
     }
 
-    /// Nobody has to be proven any more.
+    /// Marks the connection as authenticated.
     pub(crate) fn admit(&self) {
         if self.entry.stranger_since.take().is_some() {
             self.shard.network.connections.strangers.borrow_mut().remove(&self.id);
         }
     }
 
-    /// Part of a frame is here, `have` bytes of `total`; its deadline runs from the first such call.
+    /// Records that `have` of a frame's `total` bytes have arrived. The frame's deadline starts at
+    /// the first call.
     pub(crate) fn frame_grew(&self, now: Nanos, have: usize, total: usize) {
         let began = self.entry.frame.get().map_or(now, |(began, _, _)| began);
         self.entry.frame.set(Some((began, have, total)));
     }
 
-    /// No frame is incomplete.
+    /// Records that no frame is partly received.
     pub(crate) fn frame_ended(&self) {
         self.entry.frame.set(None);
     }

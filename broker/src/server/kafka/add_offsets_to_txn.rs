@@ -1,7 +1,7 @@
-//! AddOffsetsToTxn (key 25), versions 0 to 4: a transaction is about to commit offsets of a group.
+//! AddOffsetsToTxn (key 25), versions 0 to 4: prepares a transaction to commit a group's offsets.
 //!
-//! 2 fencing has its own error; 4 abortable errors. What joins the transaction is the partition in which the group lives.
-//! Clients that speak KIP-890 leave it to the group's coordinator.
+//! Version 2 adds `PRODUCER_FENCED`; version 4 adds abortable errors. The group's partition of the
+//! offsets topic is added to the transaction. KIP-890 clients leave this to the group coordinator.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -13,7 +13,7 @@ use crate::coordinators::transactions::{self, Joining, Producer};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Adds the partition of the group.
+/// Adds the group's partition of the offsets topic to the transaction.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AddOffsetsToTxnRequest<'_>>()?;
     let outcome =

@@ -1,7 +1,9 @@
-//! AddPartitionsToTxn (key 24), versions 0 to 5: a transaction is about to write to partitions.
+//! AddPartitionsToTxn (key 24), versions 0 to 5: adds partitions to a transaction before it writes
+//! to them.
 //!
-//! 2 fencing has its own error; 4 from brokers, many transactions at once, and questions that add nothing (KIP-890); 5 abortable
-//! errors. Clients that speak KIP-890 leave it to the leaders of the partitions.
+//! Version 2 adds `PRODUCER_FENCED`; version 4 is for brokers and adds batching and verify-only
+//! requests (KIP-890); version 5 adds abortable errors. KIP-890 clients leave this to the partition
+//! leaders.
 
 use std::rc::Rc;
 
@@ -22,12 +24,12 @@ use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Adds them, or says whether they are there.
+/// Adds the partitions, or verifies that they are in the transaction.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AddPartitionsToTxnRequest<'_>>()?;
     let version = request.version.number;
     if version >= 4 {
-        // Only brokers ask so.
+        // Only brokers send these versions.
         if !rights.cluster(Operation::ClusterAction) {
             return request.answer(&AddPartitionsToTxnResponse {
                 error_code: ErrorCode::ClusterAuthorizationFailed,
@@ -42,7 +44,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         let image = request.shard.view.image();
         let names = topics.iter().map(|topic| topic.name);
         let refused = rights.refused(Operation::Write, &image, names);
-        // All partitions join, or none.
+        // Either all partitions are added or none.
         let code = |topic: &AddPartitionsToTxnTopic<'_>| match refused.contains(topic.name) {
             true => ErrorCode::TopicAuthorizationFailed,
             false => ErrorCode::OperationNotAttempted,
@@ -64,7 +66,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     }
 }
 
-/// The answer to a client that has `connected` then, or to another broker.
+/// Builds the response. `connected` is when the client's connection was opened; zero for
+/// inter-broker requests.
 pub(in crate::server) async fn respond<'a>(
     shard: &Rc<Shard>,
     body: &AddPartitionsToTxnRequest<'a>,
@@ -105,7 +108,7 @@ pub(in crate::server) async fn respond<'a>(
     }
 }
 
-/// A leader asks for a producer that writes to it.
+/// Handles one transaction of a request that a partition leader sent on behalf of a producer.
 async fn of_broker<'a>(
     shard: &Rc<Shard>,
     transaction: &AddPartitionsToTxnTransaction<'a>,
@@ -140,8 +143,9 @@ fn named(topics: &[AddPartitionsToTxnTopic<'_>]) -> Vec<(String, i32)> {
     each.collect()
 }
 
-/// What is wrong with each partition if anything is: then none is added. A partition that is known here when it joins, and is
-/// not known when the transaction ends, was deleted meanwhile.
+/// Returns an error code per partition if any partition is invalid, in which case none is added.
+/// Because of this check, a partition that is unknown when the transaction ends must have been
+/// deleted.
 fn check(
     shard: &Shard,
     topics: &[AddPartitionsToTxnTopic<'_>],

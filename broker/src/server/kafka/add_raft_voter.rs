@@ -1,8 +1,9 @@
-//! AddRaftVoter (key 80), versions 0 and 1: have a coordinator join the quorum behind the metadata log.
+//! AddRaftVoter (key 80), versions 0 and 1: adds a coordinator to the metadata quorum.
 //!
-//! It is answered once the controller has taken the request, whatever `ack_when_committed` says: whoever joins gets the
-//! whole log first, which may take longer than a client waits. The coordinator votes when it runs and has the whole log, which
-//! DescribeQuorum shows. Its directory is not looked at: it says itself which one it has.
+//! The response is sent once the controller has accepted the request, regardless of
+//! `ack_when_committed`: the new coordinator first replicates the whole log, which may exceed the
+//! client's timeout. It becomes a voter once it has caught up, as DescribeQuorum shows. The
+//! directory id is ignored, because the coordinator reports its own.
 
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::Refusal;
@@ -14,7 +15,7 @@ use crate::cluster::quorum::{self, Change};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Takes the request to the controller.
+/// Forwards the request to the controller.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AddRaftVoterRequest<'_>>()?;
     if !rights.cluster(Operation::Alter) {

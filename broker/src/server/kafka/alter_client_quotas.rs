@@ -1,4 +1,5 @@
-//! AlterClientQuotas (key 49), versions 0 and 1: say how much users, clients and addresses may take (KIP-546).
+//! AlterClientQuotas (key 49), versions 0 and 1: sets quotas for users, client ids and IP addresses
+//! (KIP-546).
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::control::{AlterQuotas, Command, Mode, Reply};
@@ -13,7 +14,7 @@ use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Changes them; the answer says that they count on every shard of this broker.
+/// Alters the quotas. Responds once they are in effect on every shard of this broker.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AlterClientQuotasRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
@@ -43,7 +44,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// Whose quotas they are, as the audit log has it.
+/// Formats the quota entity for the audit log.
 fn name(entry: &EntryData<'_>) -> String {
     let names = entry.entity.iter().map(|it| it.entity_name.unwrap_or("default"));
     names.collect::<Vec<_>>().join("+")

@@ -1,6 +1,7 @@
-//! AlterConfigs (key 33), versions 0 to 2: give a resource exactly these configs.
+//! AlterConfigs (key 33), versions 0 to 2: replaces all configs of a resource.
 //!
-//! What is not named falls back to its default; [`super::incremental_alter_configs`] leaves it alone.
+//! Configs that are not listed revert to their defaults, unlike with
+//! [`super::incremental_alter_configs`].
 
 use metadata::acl::Operation;
 use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
@@ -15,7 +16,7 @@ use crate::controller::decide::carry_out;
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, may_configure};
 
-/// Changes them; the answer says that they count on every shard.
+/// Alters the configs. Responds once they are in effect on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AlterConfigsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };
@@ -57,7 +58,7 @@ fn command(resource: &AlterConfigsResource<'_>) -> AlterConfigs {
     }
 }
 
-/// Code and message of one result.
+/// Converts a result to an error code and message.
 pub(super) fn told(result: &Result<(), Refusal>) -> (ErrorCode, Option<&str>) {
     match result {
         Ok(()) => (ErrorCode::None, None),

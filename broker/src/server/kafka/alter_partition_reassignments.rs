@@ -1,6 +1,7 @@
-//! AlterPartitionReassignments (key 45), versions 0 and 1: give partitions to other brokers.
+//! AlterPartitionReassignments (key 45), versions 0 and 1: moves partitions to other brokers.
 //!
-//! The answer says that the move has begun; ListPartitionReassignments tells when it is over.
+//! The response confirms that a reassignment has started; ListPartitionReassignments shows when it
+//! has finished.
 
 use metadata::Image;
 use metadata::acl::{CLUSTER, Operation, ResourceType};
@@ -18,7 +19,7 @@ use crate::partitions::answer::Answer;
 use crate::partitions::scatter;
 use crate::server::rights::Rights;
 
-/// Begins or cancels the moves.
+/// Starts or cancels the reassignments.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AlterPartitionReassignmentsRequest<'_>>()?;
     let may = rights.check(Operation::Alter, ResourceType::Cluster, CLUSTER);
@@ -29,7 +30,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     };
     let image = image_with(&request.shard, has).await;
     let mut reassignments = Vec::new();
-    // What stands against a request already, in the order of the request.
+    // The local validation result of each partition, in request order.
     let mut verdicts: Vec<Result<(), Refusal>> = Vec::new();
     for topic in &body.topics {
         for partition in &topic.partitions {

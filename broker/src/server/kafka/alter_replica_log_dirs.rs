@@ -1,6 +1,8 @@
-//! AlterReplicaLogDirs (key 34), versions 1 and 2: move replicas to another log directory of this broker.
+//! AlterReplicaLogDirs (key 34), versions 1 and 2: moves replicas to another log directory of this
+//! broker.
 //!
-//! A broker has one directory. What is asked to be there is there already, and there is no other.
+//! A Corelog broker has one directory, so a move to it is a no-op and any other directory is not
+//! found.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,8 @@ use crate::partitions::answer::Answer;
 use crate::partitions::scatter;
 use crate::server::rights::Rights;
 
-/// Says of each replica whether it is where it is wanted. One that is named twice counts as named last.
+/// Reports for each replica whether it is in the requested directory. If a replica is listed twice,
+/// the last entry wins.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AlterReplicaLogDirsRequest<'_>>()?;
     let shard = &request.shard;

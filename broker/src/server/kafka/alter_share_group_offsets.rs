@@ -1,5 +1,5 @@
-//! AlterShareGroupOffsets (key 91), version 0: a share group without members goes on from other offsets. One that is not there is
-//! made, so that it begins where it shall.
+//! AlterShareGroupOffsets (key 91), version 0: resets the start offsets of an empty share group. A
+//! group that does not exist is created, so that it starts at the given offsets.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::partitions::answer::Answer;
 use crate::partitions::scatter;
 use crate::server::rights::Rights;
 
-/// Sets each partition's start.
+/// Sets the start offset of each partition.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AlterShareGroupOffsetsRequest<'_>>()?;
     let (shard, group) = (&request.shard, body.group_id);

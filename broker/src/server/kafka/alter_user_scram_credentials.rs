@@ -1,6 +1,8 @@
-//! AlterUserScramCredentials (key 51), version 0: users get, change and lose their credentials.
+//! AlterUserScramCredentials (key 51), version 0: creates, changes and deletes users' SCRAM
+//! credentials.
 //!
-//! The client has hashed the password. What it sends would be enough to log in with; what is kept is not.
+//! The client sends the salted password, which would be enough to authenticate; the stored
+//! credential is not.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +21,7 @@ use crate::controller::decide::{decide, unexpected};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Has the controller decide.
+/// Forwards the changes to the controller.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<AlterUserScramCredentialsRequest<'_>>()?;
     if !rights.cluster(Operation::Alter) {
@@ -38,7 +40,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     }
     let deletions = body.deletions.iter().map(|it| (it.name.to_owned(), it.mechanism));
     let upsertions = body.upsertions.iter().map(|it| {
-        // The controller refuses a mechanism that nobody knows.
+        // The controller rejects unknown mechanisms, so this fallback is never stored.
         let mechanism = ScramMechanism::new(it.mechanism).unwrap_or(ScramMechanism::Sha256);
         let credential = scram::credential(mechanism, it.salted_password, it.salt, it.iterations);
         (it.name.to_owned(), it.mechanism, credential)

@@ -1,9 +1,9 @@
-//! ApiVersions (key 18), versions 0 to 5: what this broker speaks.
+//! ApiVersions (key 18), versions 0 to 5: the APIs and versions that this broker supports.
 //!
-//! The answer's header is version 0 whatever the request's, and an unknown version is answered in
-//! version 0 with UNSUPPORTED_VERSION, so that every client can find a common one (KIP-511).
-//! From version 5 on a client may say which broker of which cluster it means. One that was sent elsewhere, because an
-//! address has changed hands, is told to begin anew with its bootstrap addresses (KIP-1242).
+//! The response header is always version 0, and an unknown request version gets a version 0
+//! response with UNSUPPORTED_VERSION, so that every client can negotiate a version (KIP-511). From
+//! version 5 a client may name the cluster and broker that it expects. If the address now belongs
+//! to another broker, the client is instructed to rebootstrap (KIP-1242).
 
 use metadata::control::FEATURES;
 use protocol::ErrorCode;
@@ -19,7 +19,7 @@ use crate::partitions::answer::Answer;
 use crate::server::account::Account;
 use crate::shard::view::Node;
 
-/// Names every API served and its versions.
+/// Lists every supported API and its version range.
 pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
     let body = request.decode::<ApiVersionsRequest<'_>>()?;
     let named = request.version.number < 3
@@ -42,13 +42,13 @@ pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
         min_version: *levels.start(),
         max_version: *levels.end(),
     });
-    // At the first level nothing was ever decided about the formats.
+    // The initial format level has no feature record, so it is added explicitly.
     let formats = (FORMATS, image.formats());
     let others = image.features().filter(|(name, level)| *level > 0 && *name != FORMATS);
     let finalized = std::iter::once(formats).chain(others).map(|(name, level)| {
         FinalizedFeatureKey { name, max_version_level: level, min_version_level: level }
     });
-    // Clients before version 4 take a lowest version of 0 for a fault (KAFKA-17011).
+    // Clients before version 4 fail on a minimum feature version of 0 (KAFKA-17011).
     let knows_zero = request.version.number >= 4;
     request.answer(&ApiVersionsResponse {
         api_keys,
@@ -60,7 +60,7 @@ pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
     })
 }
 
-/// Whether the client means this broker, if it says whom it means: cluster and broker together, or neither.
+/// Checks the cluster id and broker id that the client expects. Both or neither must be given.
 fn meant(body: &ApiVersionsRequest<'_>, node: &Node) -> Result<(), ErrorCode> {
     match (body.cluster_id, body.node_id) {
         (None, -1) => Ok(()),
@@ -72,7 +72,7 @@ fn meant(body: &ApiVersionsRequest<'_>, node: &Node) -> Result<(), ErrorCode> {
     }
 }
 
-/// Tells a client that speaks a later version which ones there are.
+/// Responds to an unsupported request version with the supported range.
 pub(super) fn unknown_version(correlation_id: i32) -> Result<Answer, Broken> {
     let body = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
@@ -90,7 +90,8 @@ fn advertised(api: Api) -> ApiVersion {
     ApiVersion { api_key: api.key(), min_version: *versions.start(), max_version: *versions.end() }
 }
 
-/// Letters, digits, dots and dashes, neither first nor last a dot or dash (KIP-511).
+/// Checks the KIP-511 format: alphanumerics, dots and dashes, starting and ending with an
+/// alphanumeric.
 fn is_software_name(text: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric();
     let inner = |byte: u8| plain(byte) || byte == b'.' || byte == b'-';

@@ -1,16 +1,16 @@
-//! What clients are told about replicas, for the APIs that describe a cluster.
+//! Replica information for the APIs that describe the cluster.
 
 use metadata::Image;
 use metadata::image::Partition;
 use metadata::record::BrokerState;
 use protocol::BrokerId;
 
-/// Broker ids as the wire carries them.
+/// Converts broker ids to their wire representation.
 pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.get()).collect()
 }
 
-/// The replicas whose brokers are not there.
+/// Returns the replicas on fenced or unregistered brokers.
 pub(super) fn offline(image: &Image, partition: &Partition) -> Vec<i32> {
     let gone = |broker: &&BrokerId| {
         image.broker(**broker).is_none_or(|broker| broker.state == BrokerState::Fenced)
@@ -18,7 +18,7 @@ pub(super) fn offline(image: &Image, partition: &Partition) -> Vec<i32> {
     partition.replicas.iter().filter(gone).map(|broker| broker.get()).collect()
 }
 
-/// The leader's number, or -1.
+/// Returns the leader's broker id, or -1.
 pub(super) fn leader(partition: &Partition) -> i32 {
     partition.leader.map_or(-1, BrokerId::get)
 }

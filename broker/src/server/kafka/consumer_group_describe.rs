@@ -1,6 +1,7 @@
-//! ConsumerGroupDescribe (key 69), versions 0 and 1: the state and the members of KIP-848 groups.
+//! ConsumerGroupDescribe (key 69), versions 0 and 1: the state and members of KIP-848 groups.
 //!
-//! 1 the protocol of each member. What ShareGroupDescribe needs as well stands here, too.
+//! Version 1 adds each member's protocol type. This file also holds the helpers shared with
+//! ShareGroupDescribe.
 
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
@@ -12,29 +13,30 @@ use protocol::kafka::consumer_group_describe::{
 };
 
 use super::{Broken, Request, once_each};
-use crate::coordinators::groups::{self, DescribedConsumer, DescribedMember, Partitions};
+use crate::coordinators::groups::{self, ConsumerGroupDescription, DescribedMember, Partitions};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// What is said of a group whose members read what the client may not know of.
+/// The error message for a group that uses topics which the client may not describe.
 const HIDDEN: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
-/// A member of the classic protocol, and one of the new.
+/// The `member_type` values for the classic and the consumer protocol.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-/// Who wants to see groups, and the feature without which there are none.
+/// Describes groups on behalf of a request. `feature` is the feature that must be enabled for this
+/// group type.
 pub(super) struct Look<'a> {
     pub(super) request: &'a Request,
     pub(super) rights: &'a Rights,
     pub(super) feature: &'static str,
 }
 
-/// A group's name, what is seen of it or why nothing is, and that in words.
+/// A group id, its description or error code, and the error message.
 type Seen<'a, T> = (&'a str, Result<T, ErrorCode>, Option<String>);
 
 impl Look<'_> {
-    /// Looks at each group, unless it reads topics that the client may not know of.
+    /// Describes each group, except those that use topics which the client may not describe.
     pub(super) async fn at<'g, T>(
         &self,
         groups: &[&'g str],
@@ -73,7 +75,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let image = request.shard.view.image();
     let look = Look { request, rights, feature: GROUP_VERSION };
     let describe_one = async |group: &str| groups::describe_consumer(&request.shard, group).await;
-    let hidden = |seen: &DescribedConsumer| reads_hidden(rights, &image, seen);
+    let hidden = |seen: &ConsumerGroupDescription| reads_hidden(rights, &image, seen);
     let found = look.at(&body.group_ids, describe_one, hidden).await;
     let image = request.shard.view.image();
     let asked = body.include_authorized_operations;
@@ -95,8 +97,9 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// Whether members of the group read or want topics that the client may not describe.
-fn reads_hidden(rights: &Rights, image: &Image, seen: &DescribedConsumer) -> bool {
+/// Returns true if a member subscribes to, or is assigned, a topic that the client may not
+/// describe.
+fn reads_hidden(rights: &Rights, image: &Image, seen: &ConsumerGroupDescription) -> bool {
     let is_hidden = |name: &str| !rights.sees(Operation::Describe, ResourceType::Topic, name);
     rights.are_checked()
         && seen.members.iter().any(|member| {
@@ -109,7 +112,7 @@ fn reads_hidden(rights: &Rights, image: &Image, seen: &DescribedConsumer) -> boo
 fn describe<'a>(
     image: &'a Image,
     group_id: &'a str,
-    seen: &'a DescribedConsumer,
+    seen: &'a ConsumerGroupDescription,
     operations: i32,
 ) -> ConsumerGroupDescribed<'a> {
     ConsumerGroupDescribed {
@@ -140,7 +143,7 @@ fn member<'a>(image: &'a Image, member: &'a DescribedMember) -> ConsumerGroupMem
     }
 }
 
-/// Partitions with the names of their topics; of a topic that is gone there is nothing to tell.
+/// Converts an assignment to its wire form with topic names, omitting deleted topics.
 pub(super) fn assignment<'a>(image: &'a Image, partitions: &Partitions) -> MemberAssignment<'a> {
     let topics = groups::by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = image.topic(topic_id)?.name.as_ref();

@@ -1,9 +1,10 @@
-//! ConsumerGroupHeartbeat (key 68), versions 0 and 1: join, stay in, or leave a group whose work the broker shares out
-//! (KIP-848).
+//! ConsumerGroupHeartbeat (key 68), versions 0 and 1: joins, stays in or leaves a group with
+//! broker-side assignment (KIP-848).
 //!
-//! 1 the client makes its member id (KIP-1082), and may subscribe by a regular expression.
+//! In version 1 the client generates its member id (KIP-1082) and may subscribe by regular
+//! expression.
 //!
-//! What ShareGroupHeartbeat needs as well stands here, too.
+//! This file also holds the helpers shared with ShareGroupHeartbeat.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::coordinators::groups::{self, AWAY, Assignor, HeartbeatRequest, LEAVE,
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Hands the heartbeat to the group; the answer says what is on disk.
+/// Passes the heartbeat to the group coordinator. The response reflects only persisted state.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ConsumerGroupHeartbeatRequest<'_>>()?;
     let names = body.subscribed_topic_names.iter().flatten().copied();
@@ -45,7 +46,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// Whether the client may be a member, and read what it subscribes to: nobody learns of a topic by subscribing to it.
+/// Checks that the client may read the group and describe the subscribed topics, so that
+/// subscribing does not reveal whether a topic exists.
 pub(super) fn may_be_member<'a>(
     request: &Request,
     rights: &Rights,
@@ -59,7 +61,7 @@ pub(super) fn may_be_member<'a>(
     if refused.is_empty() { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed.into()) }
 }
 
-/// What can be seen to be wrong without the group, in the order in which Kafka looks.
+/// Validates the request without the group's state, in the same order as Kafka.
 fn check(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     let bad = |message| Err(Refusal { code: ErrorCode::InvalidRequest, message });
     let settings = &request.shard.groups.settings;
@@ -113,7 +115,7 @@ fn check(request: &Request, body: &ConsumerGroupHeartbeatRequest<'_>) -> Result<
     Ok(())
 }
 
-/// What a member makes the broker keep and write for it.
+/// The number of bytes that the broker must store for this member.
 fn names_bytes(body: &ConsumerGroupHeartbeatRequest<'_>) -> usize {
     let names = body.subscribed_topic_names.iter().flatten().map(|name| name.len());
     let others =

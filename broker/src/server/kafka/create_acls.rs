@@ -1,4 +1,4 @@
-//! CreateAcls (key 30), versions 1 to 3: add rules that say who may do what.
+//! CreateAcls (key 30), versions 1 to 3: adds ACLs.
 
 use metadata::acl::{Acl, CLUSTER, Entry, Operation, Pattern, Permission, ResourceType};
 use metadata::control::{Command, Refusal, Reply};
@@ -12,7 +12,7 @@ use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, disabled};
 
-/// Adds them; the answer says that they count on every shard of this broker.
+/// Adds the ACLs. Responds once they are in effect on every shard of this broker.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<CreateAclsRequest<'_>>()?;
     let may = if rights.are_checked() {
@@ -41,7 +41,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         .answer(&CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-/// The rule that a request means, if its numbers stand for something.
+/// Converts a creation entry to an ACL, validating its numeric codes.
 fn acl(one: &AclCreation<'_>) -> Result<Acl, Refusal> {
     let wrong = |what: &str, code: i8| Refusal {
         code: ErrorCode::InvalidRequest,

@@ -1,4 +1,4 @@
-//! CreatePartitions (key 37), versions 0 to 3: give topics more partitions.
+//! CreatePartitions (key 37), versions 0 to 3: adds partitions to topics.
 
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::{AddPartitions, Mode};
@@ -14,7 +14,7 @@ use crate::partitions::answer::Answer;
 use crate::server::account::mutations::{Enforcement, apply_within_quota};
 use crate::server::rights::Rights;
 
-/// Adds them; the answer says that they are there on every shard.
+/// Adds the partitions. Responds once they are visible on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<CreatePartitionsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };

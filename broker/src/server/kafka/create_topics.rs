@@ -16,7 +16,7 @@ use crate::server::account::mutations::{Enforcement, apply_within_quota};
 use crate::server::rights::Rights;
 use crate::shard::settings;
 
-/// Creates them; the answer says that they are there on every shard.
+/// Creates the topics. Responds once they are visible on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<CreateTopicsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };

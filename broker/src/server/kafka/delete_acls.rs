@@ -1,4 +1,4 @@
-//! DeleteAcls (key 31), versions 1 to 3: remove rules that say who may do what.
+//! DeleteAcls (key 31), versions 1 to 3: removes ACLs.
 
 use metadata::acl::{Acl, AclFilter, CLUSTER, Operation, ResourceType};
 use metadata::control::{Command, Refusal, Reply};
@@ -14,7 +14,7 @@ use crate::controller::decide::{carry_out, decide, unexpected};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, disabled};
 
-/// Removes them; the answer says that they count on no shard of this broker any more.
+/// Removes the ACLs. Responds once they are gone from every shard of this broker.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DeleteAclsRequest<'_>>()?;
     let may = if rights.are_checked() {
@@ -37,7 +37,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         let name = one.resource_name_filter.unwrap_or("*");
         match result {
             Ok(rules) if rules.is_empty() => {
-                noted.push((format!("no rule about {name}"), ErrorCode::None));
+                noted.push((format!("no ACL matches {name}"), ErrorCode::None));
             }
             Ok(rules) => noted.extend(rules.iter().map(|it| (it.to_string(), ErrorCode::None))),
             Err(refusal) => noted.push((name.to_owned(), refusal.code)),

@@ -1,4 +1,4 @@
-//! DeleteGroups (key 42), versions 0 to 3: forget groups that have no members, and their offsets.
+//! DeleteGroups (key 42), versions 0 to 3: deletes empty groups and their offsets.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -11,7 +11,7 @@ use crate::coordinators::groups;
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Forgets each group.
+/// Deletes each group.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DeleteGroupsRequest<'_>>()?;
     let mut results = Vec::with_capacity(body.groups_names.len());
@@ -21,7 +21,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             false => Err(ErrorCode::GroupAuthorizationFailed),
         };
         let error_code = deleted.err().unwrap_or(ErrorCode::None);
-        // A text comes with codes that say too little by themselves; none of these does.
+        // These error codes are self-explanatory, so no message is sent.
         results.push(DeletableGroupResult { group_id, error_code, error_message: None });
     }
     request.note_codes(results.iter().map(|it| (it.group_id, it.error_code)));

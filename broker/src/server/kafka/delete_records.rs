@@ -1,4 +1,5 @@
-//! DeleteRecords (key 21), versions 0 to 2: raise the log start offset; what lies below is gone for good.
+//! DeleteRecords (key 21), versions 0 to 2: advances the log start offset, permanently deleting the
+//! records below it.
 
 use metadata::acl::Operation;
 use protocol::ErrorCode;
@@ -13,7 +14,7 @@ use crate::partitions::list_offsets::trim;
 use crate::partitions::scatter;
 use crate::server::rights::Rights;
 
-/// Trims each partition; the answer says that it is on disk.
+/// Trims each partition. Responds once the new log start offsets are durable.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DeleteRecordsRequest<'_>>()?;
     let image = request.shard.view.image();

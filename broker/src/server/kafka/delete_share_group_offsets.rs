@@ -1,4 +1,5 @@
-//! DeleteShareGroupOffsets (key 92), version 0: a share group without members forgets topics.
+//! DeleteShareGroupOffsets (key 92), version 0: deletes an empty share group's offsets for some
+//! topics.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::delete_share_group_offsets::{
@@ -11,7 +12,7 @@ use crate::coordinators::{groups, shares};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Forgets each topic.
+/// Deletes the group's state for each topic.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DeleteShareGroupOffsetsRequest<'_>>()?;
     let (shard, group) = (&request.shard, body.group_id);

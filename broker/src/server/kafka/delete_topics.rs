@@ -13,7 +13,7 @@ use crate::partitions::answer::Answer;
 use crate::server::account::mutations::{Enforcement, apply_within_quota};
 use crate::server::rights::{Rights, refusal};
 
-/// Deletes them; the answer says that they are gone on every shard.
+/// Deletes the topics. Responds once they are removed from every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DeleteTopicsRequest<'_>>()?;
     let version = request.version.number;
@@ -28,7 +28,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         _ if may_all => true,
         (Some(name), _) => rights.may(Operation::Delete, ResourceType::Topic, name),
         (None, Some(topic)) => rights.topic(Operation::Delete, topic),
-        // Nobody has this id, and that is no secret.
+        // No topic has this id, and revealing that needs no permission.
         (None, None) => true,
     };
     let items = asked.iter().map(|&(name, id)| match may(name, id) {
@@ -63,7 +63,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// Clients before version 3 do not know that deletion can be disabled.
+/// Maps `TOPIC_DELETION_DISABLED` to a code that clients before version 3 understand.
 fn code(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::TopicDeletionDisabled if version < 3 => ErrorCode::InvalidRequest,

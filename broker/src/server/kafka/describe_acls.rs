@@ -1,4 +1,4 @@
-//! DescribeAcls (key 29), versions 1 to 3: list the rules that say who may do what.
+//! DescribeAcls (key 29), versions 1 to 3: lists ACLs.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::{Broken, Request};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, disabled};
 
-/// Lists those that fit.
+/// Lists the ACLs that match the filter.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeAclsRequest<'_>>()?;
     let filter = if rights.are_checked() {
@@ -55,7 +55,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// A filter as requests carry it, in numbers.
+/// An ACL filter with the numeric codes used on the wire.
 pub(super) struct Asked<'a> {
     pub(super) resource: i8,
     pub(super) name: Option<&'a str>,
@@ -80,10 +80,10 @@ impl<'a> From<&DescribeAclsRequest<'a>> for Asked<'a> {
     }
 }
 
-/// Stands for any value in a filter.
+/// The wire code that matches any value in a filter.
 const ANY_CODE: i8 = 1;
 
-/// The rules that a request means, if its numbers stand for something.
+/// Converts a wire filter to an `AclFilter`, validating its numeric codes.
 pub(super) fn filter(asked: &Asked<'_>) -> Result<AclFilter, Refusal> {
     fn one<T>(
         what: &str,

@@ -1,4 +1,5 @@
-//! DescribeClientQuotas (key 48), versions 0 and 1: list how much users, clients and addresses may take (KIP-546).
+//! DescribeClientQuotas (key 48), versions 0 and 1: lists the quotas of users, client ids and IP
+//! addresses (KIP-546).
 
 use std::collections::BTreeMap;
 
@@ -15,12 +16,12 @@ use super::{Broken, Request};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// What a name in a filter is held against.
+/// The match types of a filter component.
 const EXACTLY: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-/// Lists those that fit.
+/// Lists the quotas that match the filter.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeClientQuotasRequest<'_>>()?;
     let may = rights.check(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER);
@@ -59,7 +60,8 @@ fn entry<'a>(entity: &'a Entity, values: &Values) -> EntryData<'a> {
     EntryData { entity: names.collect(), values: values.collect() }
 }
 
-/// What each kind of name must be; `None` for any. In Kafka's words what is wrong with a filter.
+/// Parses the filter into the required name per entity type; `None` matches any name. Errors use
+/// Kafka's messages.
 fn filter<'a>(
     components: &[ComponentData<'a>],
 ) -> Result<BTreeMap<&'a str, Option<Named>>, Refusal> {

@@ -11,9 +11,9 @@ use crate::partitions::answer::Answer;
 use crate::server::endpoints::seen;
 use crate::server::rights::Rights;
 
-/// Brokers, as opposed to controllers.
+/// The endpoint type for brokers.
 const BROKERS: i8 = 1;
-/// Controllers, which only answer at an address of their own.
+/// The endpoint type for controllers, which are served only on their own addresses.
 const CONTROLLERS: i8 = 2;
 
 /// Describes the cluster.

@@ -29,7 +29,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         .resources
         .iter()
         .map(|resource| {
-            // A small request that names one resource often must not make a huge answer.
+            // Reject duplicates, so that a small request cannot cause a huge response.
             if !seen.insert((resource.resource_type, resource.resource_name)) {
                 let message = "Each resource must appear at most once.".to_owned();
                 return Err(Refusal { code: ErrorCode::InvalidRequest, message });

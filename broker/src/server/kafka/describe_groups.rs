@@ -1,6 +1,6 @@
-//! DescribeGroups (key 15), versions 0 to 6: the state and the members of classic groups.
+//! DescribeGroups (key 15), versions 0 to 6: the state and members of classic groups.
 //!
-//! 6 a group that is not there is an error (KIP-1043); before, it is `Dead`.
+//! From version 6 an unknown group is an error (KIP-1043); earlier versions report it as `Dead`.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;

@@ -1,4 +1,5 @@
-//! DescribeLogDirs (key 35), versions 1 to 5: how large partitions are on disk, and how full the disk is.
+//! DescribeLogDirs (key 35), versions 1 to 5: the size of partitions on disk, and the free disk
+//! space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -17,7 +18,7 @@ use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Measures every partition asked for.
+/// Reports the size of each requested partition.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeLogDirsRequest<'_>>()?;
     if !rights.cluster(Operation::Describe) {
@@ -74,7 +75,7 @@ fn name_of(image: &Image, id: TopicPartition) -> Option<&str> {
     image.topic(id.topic).map(|topic| topic.name.as_ref())
 }
 
-/// The size of every partition of this broker, in the order of ids. A shard that has stopped owns none.
+/// Returns the size of every partition of this broker, sorted by id. Stopped shards are skipped.
 async fn measure(shard: &Rc<Shard>) -> Vec<(TopicPartition, u64)> {
     let mut measured = Vec::new();
     for home in ShardId::all(shard.count()) {

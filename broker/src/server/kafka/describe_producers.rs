@@ -17,7 +17,7 @@ use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Lists them.
+/// Lists the active producers of each partition.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeProducersRequest<'_>>()?;
     let image = request.shard.view.image();
@@ -27,7 +27,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let mut seen = BTreeSet::new();
     for topic in &body.topics {
         for index in &topic.partition_indexes {
-            // A partition named again is not listed again: a small request must not make a huge answer.
+            // List a repeated partition only once, so that a small request cannot cause a huge
+            // response.
             let first = seen.insert((topic.name, *index)) && !refused.contains(topic.name);
             let id = if first { scatter::find(&image, topic.name, *index) } else { None };
             questions.push((id, ()));

@@ -1,4 +1,5 @@
-//! DescribeQuorum (key 55), versions 0 to 2: the voters behind the metadata log, and how far each is.
+//! DescribeQuorum (key 55), versions 0 to 2: the voters of the metadata quorum and their log end
+//! offsets.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::kafka::describe_quorum::{
@@ -12,14 +13,14 @@ use crate::cluster::quorum::{self, Voter};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// The topic whose quorum is asked for; no other has one.
+/// The only topic that has a quorum.
 const METADATA: &str = "__cluster_metadata";
 const LISTENER: &str = "CONTROLLER";
 
 /// Describes the quorum.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeQuorumRequest<'_>>()?;
-    // Before version 2 there is no place for messages and addresses.
+    // Error messages and node endpoints exist only from version 2.
     let has_more = request.version.number >= 2;
     let message = |text| has_more.then_some(text);
     if !rights.cluster(Operation::Describe) {

@@ -1,6 +1,7 @@
-//! DescribeShareGroupOffsets (key 90), versions 0 and 1: how far share groups have come.
+//! DescribeShareGroupOffsets (key 90), versions 0 and 1: the start offsets of share groups.
 //!
-//! 1 how much is left. By a tag of our own: what members have in flight, which only the leader of a partition knows.
+//! Version 1 adds the lag. A Corelog-specific tagged field adds the in-flight records, which only
+//! the partition's leader tracks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -23,7 +24,7 @@ use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Where a group stands in one partition.
+/// A share group's start offset and lag in one partition.
 #[derive(Debug, Clone, Copy)]
 struct Progress {
     start: i64,
@@ -31,7 +32,7 @@ struct Progress {
     leader_epoch: i32,
 }
 
-/// Tells it for each group.
+/// Describes the offsets of each group.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeShareGroupOffsetsRequest<'_>>()?;
     let image = request.shard.view.image();
@@ -64,7 +65,7 @@ async fn describe<'a>(
     };
     let (known, added) = match known {
         Ok(known) => (known.places, known.added),
-        // As in Kafka, a group that is not there has read nothing.
+        // As in Kafka, an unknown group is reported as having no offsets.
         Err(ErrorCode::GroupIdNotFound) => (Vec::new(), Vec::new()),
         Err(error_code) => {
             return ShareOffsetsGroupResponse {
@@ -136,7 +137,7 @@ async fn progress(
     // An added partition has a lag before any member has initialized it.
     let initial = is_added.then(|| Kept { start: 0, batches: Vec::new() });
     let Some(kept) = shares::read(shard, group, id).await?.or(initial) else {
-        // It has never read of it.
+        // The group has never consumed this partition.
         return Ok(Progress { start: -1, lag: -1, leader_epoch });
     };
     let end = end(shard, image, id).await?;
@@ -144,7 +145,7 @@ async fn progress(
     Ok(Progress { start: kept.start, lag, leader_epoch })
 }
 
-/// Where a partition ends, whoever leads it.
+/// Returns a partition's latest offset, querying its leader if that is another broker.
 async fn end(shard: &Rc<Shard>, image: &Image, id: TopicPartition) -> Result<i64, ErrorCode> {
     const LATEST: i64 = -1;
     let topic = image.topic(id.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -174,7 +175,8 @@ async fn end(shard: &Rc<Shard>, image: &Image, id: TopicPartition) -> Result<i64
     shard.network.peers.ask(shard, leader, &request, read).await?
 }
 
-/// Adds what members have in flight; where that cannot be learned now, it is left out.
+/// Adds the in-flight record counts from the partition leaders. Counts that are unavailable are
+/// omitted.
 async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGroupResponse<'_>) {
     let mut leaders: BTreeMap<BrokerId, Vec<ShareOffsetsTopic<'_>>> = BTreeMap::new();
     for topic in &group.topics {
@@ -214,7 +216,7 @@ async fn add_work(shard: &Rc<Shard>, image: &Image, group: &mut ShareOffsetsGrou
     }
 }
 
-/// What an answer says of the work in each partition.
+/// Extracts each partition's in-flight counts from a response.
 fn found(response: &DescribeShareGroupOffsetsResponse<'_>) -> BTreeMap<(TopicId, i32), Work> {
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let partitions = topics.flat_map(|topic| {
@@ -226,7 +228,8 @@ fn found(response: &DescribeShareGroupOffsetsResponse<'_>) -> BTreeMap<(TopicId,
     partitions.collect()
 }
 
-/// For another broker, where the groups live: what their members have in flight in partitions that are led here, and nothing else.
+/// Serves the group coordinator's broker: returns only the in-flight counts, for the partitions
+/// that this broker leads.
 pub(in crate::server) async fn work<'a>(
     shard: &Rc<Shard>,
     body: &DescribeShareGroupOffsetsRequest<'a>,

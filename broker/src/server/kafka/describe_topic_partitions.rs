@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions (key 75), version 0: topics in the order of names, a page at a time (KIP-966).
+//! DescribeTopicPartitions (key 75), version 0: describes topics in name order, with pagination
+//! (KIP-966).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -28,7 +29,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         let topics = names.iter().map(|name| failed(name, ErrorCode::InvalidRequest)).collect();
         return request.answer(&DescribeTopicPartitionsResponse { topics, ..Default::default() });
     }
-    // No page has more partitions, whatever the client asks.
+    // The broker's page size limit overrides a larger limit in the request.
     let most = settings::layers(&request.shard, &image).number("max.request.partition.size.limit");
     let mut page = Page {
         image: &image,
@@ -70,7 +71,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// One answer in the making.
+/// A response page under construction.
 struct Page<'a> {
     image: &'a Image,
     rights: &'a Rights,
@@ -82,7 +83,8 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// Adds a topic from one of its partitions on. False if the page ends before the topic does.
+    /// Adds a topic's partitions, starting at index `first`. Returns false if the page fills up
+    /// before the last one.
     fn add(&mut self, topic: &'a Topic, first: usize) -> bool {
         if self.left == 0 {
             return self.end_before(&topic.name, first);
@@ -131,7 +133,7 @@ impl<'a> Page<'a> {
         self.add_failed(name, code)
     }
 
-    /// A topic of which nothing is told takes a place on the page like one partition.
+    /// Adds a topic with only an error code, which counts as one partition towards the page size.
     fn add_failed(&mut self, name: &'a str, code: ErrorCode) -> bool {
         if self.left == 0 {
             return self.end_before(name, 0);

@@ -1,4 +1,4 @@
-//! DescribeTransactions (key 65), version 0: where transactions stand (KIP-664).
+//! DescribeTransactions (key 65), version 0: the state of transactions (KIP-664).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::coordinators::transactions;
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Describes each.
+/// Describes each transactional id.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeTransactionsRequest<'_>>()?;
     let ids = once_each(&body.transactional_ids);

@@ -1,4 +1,5 @@
-//! DescribeUserScramCredentials (key 50), version 0: which users have credentials, and for which mechanisms.
+//! DescribeUserScramCredentials (key 50), version 0: which users have SCRAM credentials, and for
+//! which mechanisms.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::{Broken, Request};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Describes those who are named, or all.
+/// Describes the listed users, or all users if none are listed.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<DescribeUserScramCredentialsRequest<'_>>()?;
     if !rights.cluster(Operation::Describe) {

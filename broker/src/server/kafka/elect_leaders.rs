@@ -1,4 +1,4 @@
-//! ElectLeaders (key 43), versions 0 to 2: have leaders elected, the preferred ones or any that live.
+//! ElectLeaders (key 43), versions 0 to 2: triggers preferred or unclean leader elections.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,10 @@ use crate::server::rights::{Rights, refusal};
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// One result by partition, by topic.
+/// Per-partition results, grouped by topic.
 type Results<'a> = BTreeMap<&'a str, Vec<(i32, Option<Refusal>)>>;
 
-/// Holds the elections; the answer says that every shard knows the leaders.
+/// Runs the elections. Responds once the new leaders are visible on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ElectLeadersRequest<'_>>()?;
     let shard = &request.shard;
@@ -95,7 +95,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// The topics with what became of their partitions. None that is there is among the results if the controller has refused all.
+/// Returns the topics and error codes for the audit log. If the controller rejected the whole
+/// request, `results` lacks the existing topics, so they are taken from the request.
 fn noted<'a>(
     body: &'a ElectLeadersRequest<'_>,
     results: &'a Results<'_>,
@@ -119,7 +120,7 @@ fn told<'a>(topic: &'a str, results: &'a [(i32, Option<Refusal>)]) -> ReplicaEle
     ReplicaElectionResult { topic, partition_result: results.iter().map(of_partition).collect() }
 }
 
-/// What Kafka says of a partition that is not there.
+/// Kafka's error for an unknown partition.
 pub(super) fn unknown() -> Refusal {
     Refusal {
         code: ErrorCode::UnknownTopicOrPartition,

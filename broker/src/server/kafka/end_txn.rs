@@ -1,7 +1,9 @@
-//! EndTxn (key 26), versions 0 to 5: a transaction is committed or aborted.
+//! EndTxn (key 26), versions 0 to 5: commits or aborts a transaction.
 //!
-//! 2 fencing has its own error; 4 abortable errors; 5 the answer brings the producer's next epoch (KIP-890). The verdict is on
-//! every replica that counts when it is told; the partitions hear of it afterwards, and the next transaction waits for that.
+//! Version 2 adds `PRODUCER_FENCED`; version 4 adds abortable errors; version 5 returns the
+//! producer's next epoch (KIP-890). The response is sent once the result is on every in-sync
+//! replica of the transaction log. Markers are written afterwards, and the next transaction waits
+//! for them.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -13,7 +15,7 @@ use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 use crate::shard::metrics::Count;
 
-/// Ends it.
+/// Commits or aborts the transaction.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<EndTxnRequest<'_>>()?;
     let version = request.version.number;

@@ -1,8 +1,10 @@
-//! Fetch (key 1), versions 4 to 18: read record batches from partitions, waiting for them if asked.
+//! Fetch (key 1), versions 4 to 18: reads record batches from partitions, optionally waiting for
+//! them.
 //!
-//! Readers of committed records get them up to the first open transaction, and are told which of those among them were aborted
-//! (KIP-98). 7 sessions: none are kept, every answer says session 0, which every client accepts; 11 sends consumers that name their
-//! rack to a follower there (KIP-392); 12 flexible; 13 names topics by id.
+//! `read_committed` consumers get records up to the last stable offset, plus the list of aborted
+//! transactions (KIP-98). Fetch sessions (version 7) are not kept: every response has session id 0,
+//! which all clients accept. Version 11 redirects consumers to a follower in their rack (KIP-392);
+//! version 12 is flexible; version 13 identifies topics by id.
 
 use std::time::Duration;
 
@@ -23,15 +25,15 @@ use crate::server::endpoints::{Hints, Seen};
 use crate::server::rights::Rights;
 use crate::shard::metrics::Count;
 
-/// The isolation level of those who want committed records only.
+/// The wire value of the `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 
-/// Reads, waits if need be, and answers.
+/// Reads the partitions, waits for records if necessary, and builds the response.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let shard = &request.shard;
     shard.metrics.add(Count::FetchRequests, 1);
     let body = request.decode::<FetchRequest<'_>>()?;
-    // An established session cannot be ours.
+    // This broker never creates fetch sessions, so any existing session id is unknown.
     let session_error = match (body.session_id, body.session_epoch) {
         (0, _) | (_, -1) => ErrorCode::None,
         _ => ErrorCode::FetchSessionIdNotFound,
@@ -54,11 +56,11 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     respond(request, &body, session_error, Records { found, refused, loan })
 }
 
-/// The partitions that a request names, in its order.
+/// The partitions of a request, in request order.
 struct Plan {
-    /// Those that can be read.
+    /// The partitions that can be read.
     wanted: Vec<Wanted>,
-    /// The places of the others, and what they are answered with.
+    /// The request position and error code of each other partition.
     refused: Vec<(usize, ErrorCode)>,
 }
 
@@ -66,7 +68,7 @@ fn plan(request: &Request, rights: &Rights, body: &FetchRequest<'_>) -> Plan {
     let image = request.shard.view.image();
     let by_id = request.version.number >= 13;
     let broker = request.shard.node.broker_id;
-    // A replica reads whatever there is: nobody is believed to be one who may not act as a broker.
+    // A replica may read every topic, so a client that claims to be one needs ClusterAction.
     let is_replica = body.replica_id >= 0 || body.replica_state.replica_id >= 0;
     let may_copy = !is_replica || rights.cluster(Operation::ClusterAction);
     let places = body.topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -119,7 +121,8 @@ fn bounds(request: &Request, body: &FetchRequest<'_>, is_urgent: bool) -> Bounds
     }
 }
 
-/// What was read, what could not be (see [`Plan`]), and the memory it takes.
+/// The fetch results, the rejected partitions (see [`Plan`]), and the memory permit for the
+/// records.
 struct Records {
     found: Vec<Found>,
     refused: Vec<(usize, ErrorCode)>,
@@ -158,7 +161,7 @@ fn respond(
         for partition in &topic.partitions {
             let part = match refused.next_if(|(at, _)| *at == place) {
                 Some((_, code)) => Found::error(code),
-                None => found.next().expect("what is not refused was read"),
+                None => found.next().expect("every partition that was not rejected has a result"),
             };
             place += 1;
             let leader = if part.error == ErrorCode::None {
@@ -168,7 +171,7 @@ fn respond(
                 hints.leader(shard, id, part.error)
             };
             let (leader_id, leader_epoch) = leader.unwrap_or((-1, -1));
-            // Those who read all there is are told nothing, as Kafka has it.
+            // As in Kafka, `read_uncommitted` consumers get no list of aborted transactions.
             let aborted = (body.isolation_level == READ_COMMITTED).then(|| {
                 let one = |it: &AbortedTransaction| fetch::AbortedTransaction {
                     producer_id: it.producer,

@@ -1,7 +1,8 @@
-//! FindCoordinator (key 10), versions 0 to 6: which broker is the home of a group, or of a transactional id?
+//! FindCoordinator (key 10), versions 0 to 6: finds the group, transaction or share coordinator for
+//! a key.
 //!
-//! 4 many keys; 6 the state of a share group in a partition. The topics that hold all this come into being with the first
-//! question of somebody who may ask.
+//! Version 4 adds batched keys; version 6 adds share coordinators. The backing internal topics are
+//! created on the first authorized request.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -15,12 +16,12 @@ use crate::partitions::answer::Answer;
 use crate::server::endpoints::seen;
 use crate::server::rights::Rights;
 
-/// What a key can be.
+/// The coordinator key types.
 const GROUPS: i8 = 0;
 const TRANSACTIONS: i8 = 1;
 const SHARES: i8 = 2;
 
-/// Names the home of each key.
+/// Returns the coordinating broker of each key.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<FindCoordinatorRequest<'_>>()?;
     let shard = &request.shard;
@@ -38,14 +39,14 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let many = request.version.number >= 4;
     let keys = if many { body.coordinator_keys } else { vec![body.key] };
     let keys: Vec<_> = keys.into_iter().map(|key| (key, refusal(key))).collect();
-    // Who has no right makes nothing.
+    // An unauthorized client must not trigger the creation of internal topics.
     let is_wanted = keys.iter().any(|(_, refused)| refused.is_none());
     let failed = match body.key_type {
         _ if !is_wanted => None,
         GROUPS => groups::create_topic(shard).await.err().map(|code| (code, None)),
         TRANSACTIONS => transactions::create_topic(shard).await.err().map(|code| (code, None)),
         SHARES => shares::create_topic(shard).await.err().map(|code| (code, None)),
-        _ => Some((ErrorCode::InvalidRequest, Some("this type of coordinator is not known"))),
+        _ => Some((ErrorCode::InvalidRequest, Some("unknown coordinator key type"))),
     };
     let image = shard.view.image();
     let brokers = seen(shard, &image, &request.caller.listener.name);

@@ -1,4 +1,5 @@
-//! Heartbeat (key 12), versions 0 to 4: a member says that it lives, and learns of a rebalance.
+//! Heartbeat (key 12), versions 0 to 4: keeps a group member's session alive and signals
+//! rebalances.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -9,7 +10,7 @@ use crate::coordinators::groups;
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Keeps the member for another session.
+/// Renews the member's session.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<HeartbeatRequest<'_>>()?;
     if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {

@@ -1,4 +1,5 @@
-//! IncrementalAlterConfigs (key 44), versions 0 and 1: change single configs and leave the others alone (KIP-339).
+//! IncrementalAlterConfigs (key 44), versions 0 and 1: changes individual configs and leaves the
+//! others unchanged (KIP-339).
 
 use metadata::acl::Operation;
 use metadata::control::{AlterConfigs, ConfigOperation, Mode, OperationKind, Refusal};
@@ -15,7 +16,7 @@ use crate::controller::decide::carry_out;
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, may_configure};
 
-/// Changes them; the answer says that they count on every shard.
+/// Alters the configs. Responds once they are in effect on every shard.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<IncrementalAlterConfigsRequest<'_>>()?;
     let mode = if body.validate_only { Mode::Validate } else { Mode::Apply };

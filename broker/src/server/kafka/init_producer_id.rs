@@ -1,8 +1,10 @@
-//! InitProducerId (key 22), versions 0 to 5: an idempotent producer asks who it is (KIP-98, KIP-360).
+//! InitProducerId (key 22), versions 0 to 5: assigns a producer id and epoch to an idempotent
+//! producer (KIP-98, KIP-360).
 //!
-//! Without a transactional id every call brings a new producer id and epoch 0, also when the producer names the id
-//! it had: what it sent before belongs to the old one. With one the coordinator of that id says who the producer is, and
-//! fences whoever used the id before. 4 fencing has its own error; 5 abortable errors.
+//! Without a transactional id, every request gets a new producer id with epoch 0, even if it
+//! carries the previous id; earlier batches stay with the old id. With a transactional id, the
+//! transaction coordinator assigns the id and epoch and fences the previous producer. Version 4
+//! adds `PRODUCER_FENCED`; version 5 adds abortable errors.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -14,7 +16,7 @@ use crate::partitions::answer::Answer;
 use crate::server::caller::Principal;
 use crate::server::rights::Rights;
 
-/// Gives the producer its id and epoch.
+/// Assigns the producer id and epoch.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<InitProducerIdRequest<'_>>()?;
     let given = match body.transactional_id {
@@ -26,7 +28,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             Ok(known) => {
                 let command = Init { timeout_ms: body.transaction_timeout_ms, known };
                 let principal = &request.caller.principal;
-                // Those who have no name are not one user.
+                // Anonymous clients do not share one per-user limit.
                 let user = (*principal != Principal::anonymous()).then(|| principal.name.clone());
                 transactions::init(&request.shard, id, user, command).await
             }
@@ -56,7 +58,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// Who the producer says it was; both numbers or neither.
+/// Returns the producer's previous id and epoch. Both or neither must be set.
 fn known(body: &InitProducerIdRequest<'_>) -> Result<Option<Producer>, ErrorCode> {
     match (body.producer_id, body.producer_epoch) {
         (-1, -1) => Ok(None),

@@ -1,7 +1,7 @@
-//! JoinGroup (key 11), versions 0 to 9: become a member of a group and wait for its next generation.
+//! JoinGroup (key 11), versions 0 to 9: joins a classic group and waits for its next generation.
 //!
-//! 4 a member id is given first (KIP-394); 5 static members (KIP-345); 9 a leader may be told that it need not share
-//! anything out (KIP-814).
+//! Version 4 requires a member id before joining (KIP-394); version 5 adds static members
+//! (KIP-345); version 9 lets the group leader skip the assignment (KIP-814).
 
 use bytes::Bytes;
 use metadata::acl::{Operation, ResourceType};
@@ -13,7 +13,7 @@ use crate::coordinators::groups::{self, JoinRequest};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Joins; the answer may take as long as the rebalance.
+/// Joins the group. The response may be delayed until the rebalance completes.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<JoinGroupRequest<'_>>()?;
     if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {
@@ -26,7 +26,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         });
     }
     let protocols = body.protocols.iter().map(|protocol| {
-        // Copied: a member lives longer than the buffer that its request came in.
+        // Copy the metadata, because the member outlives the request buffer.
         (protocol.name.to_owned(), Bytes::copy_from_slice(protocol.metadata))
     });
     let command = JoinRequest {

@@ -1,6 +1,7 @@
-//! LeaveGroup (key 13), versions 0 to 5: members go, by themselves or sent away by an administrator.
+//! LeaveGroup (key 13), versions 0 to 5: removes members from a group, at their own or an
+//! administrator's request.
 //!
-//! 3 many members at once, static ones by name (KIP-345).
+//! Version 3 adds batching and removal of static members by instance id (KIP-345).
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -11,7 +12,7 @@ use crate::coordinators::groups;
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Lets them go.
+/// Removes the members from the group.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<LeaveGroupRequest<'_>>()?;
     if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {
@@ -31,7 +32,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         Err(code) => (code, Vec::new()),
     };
     if !many {
-        // One member, so what it is told is the whole answer.
+        // These versions have a single member, whose error code becomes the top-level one.
         let error_code = codes.first().copied().unwrap_or(error_code);
         return request.answer(&LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() });
     }

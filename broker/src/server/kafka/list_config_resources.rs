@@ -1,4 +1,5 @@
-//! ListConfigResources (key 74), versions 0 and 1: which resources have configs (KIP-1142).
+//! ListConfigResources (key 74), versions 0 and 1: lists the resources that have configs
+//! (KIP-1142).
 
 use metadata::Resource;
 use metadata::acl::Operation;
@@ -12,7 +13,7 @@ use crate::controller::configs::resource;
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// What is listed if the client names no type.
+/// The resource types listed if the request names none.
 const ALL: [i8; 5] = [
     resource::TOPIC,
     resource::BROKER,
@@ -21,7 +22,7 @@ const ALL: [i8; 5] = [
     resource::GROUP,
 ];
 
-/// Lists them.
+/// Lists the resources of the requested types.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ListConfigResourcesRequest>()?;
     if !rights.cluster(Operation::DescribeConfigs) {
@@ -31,7 +32,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         });
     }
     let asked = match (request.version.number, body.resource_types.as_slice()) {
-        // Before version 1 the request was about client metrics alone.
+        // Version 0 lists only client metrics subscriptions.
         (0, _) => &[resource::CLIENT_METRICS][..],
         (_, []) => &ALL,
         (_, types) => types,
@@ -60,7 +61,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
                 resources.extend(brokers.iter().map(|broker| named(broker)));
             }
             resource::GROUP => resources.extend(groups.iter().map(|group| named(group))),
-            // Client metrics have none yet.
+            // Client metrics subscriptions cannot be configured yet.
             _ => {}
         }
     }

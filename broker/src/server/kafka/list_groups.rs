@@ -1,6 +1,6 @@
-//! ListGroups (key 16), versions 0 to 5: the groups that live on this broker.
+//! ListGroups (key 16), versions 0 to 5: lists the groups that this broker coordinates.
 //!
-//! 4 by state (KIP-518); 5 by type (KIP-848).
+//! Version 4 adds a state filter (KIP-518); version 5 adds a type filter (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::coordinators::groups::{self, Listed};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Lists those that pass the filters.
+/// Lists the groups that match the filters.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ListGroupsRequest<'_>>()?;
     let (error_code, all) = match groups::list(&request.shard).await {

@@ -19,20 +19,20 @@ use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// The end: the next offset a consumer would read.
+/// The next offset that a consumer would read.
 const LATEST: i64 = -1;
-/// The beginning.
+/// The log start offset.
 const EARLIEST: i64 = -2;
 /// The record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
-/// The beginning of what lies on the broker's own disks (KIP-405).
+/// The first offset on the broker's local disks (KIP-405).
 const EARLIEST_LOCAL: i64 = -4;
-/// The end of what was moved to remote storage (KIP-1005).
+/// The last offset moved to tiered storage (KIP-1005).
 const LATEST_TIERED: i64 = -5;
-/// The beginning of what still has to be moved (KIP-1023).
+/// The first offset still to be moved to tiered storage (KIP-1023).
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Looks each partition's offset up.
+/// Looks up the requested offset of each partition.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ListOffsetsRequest<'_>>()?;
     let names = body.topics.iter().map(|topic| topic.name);
@@ -40,7 +40,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     request.answer(&respond(&request.shard, &body, request.version.number, &refused).await)
 }
 
-/// The answer to a client of this version, or to another broker. `refused` are topics that it may not use so.
+/// Builds the response for a client or another broker. `unauthorized` lists the topics that the
+/// sender may not describe.
 pub(in crate::server) async fn respond<'a>(
     shard: &Rc<Shard>,
     body: &ListOffsetsRequest<'a>,
@@ -97,13 +98,13 @@ pub(in crate::server) async fn respond<'a>(
     ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() }
 }
 
-/// What a timestamp stands for, if a client of this version may send it.
+/// Converts a timestamp or sentinel value to an offset spec, if this request version supports it.
 fn sought(timestamp: i64, version: i16) -> Result<Sought, ErrorCode> {
     let (since, sought) = match timestamp {
         LATEST => (0, Sought::Latest),
         EARLIEST => (0, Sought::Earliest),
         MAX_TIMESTAMP => (7, Sought::LargestTimestamp),
-        // What lies on the broker's own disks is all there is.
+        // Without tiered storage, the whole log is local.
         EARLIEST_LOCAL => (8, Sought::Earliest),
         LATEST_TIERED => (9, Sought::Remote),
         EARLIEST_PENDING_UPLOAD => (11, Sought::Remote),

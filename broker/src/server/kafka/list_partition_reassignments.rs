@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (key 46), version 0: which partitions are moving to other brokers.
+//! ListPartitionReassignments (key 46), version 0: lists the ongoing reassignments.
 
 use std::rc::Rc;
 
@@ -15,7 +15,7 @@ use super::{Broken, Request, brokers};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Lists them.
+/// Lists the ongoing reassignments of the requested partitions.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ListPartitionReassignmentsRequest<'_>>()?;
     if !rights.cluster(Operation::Describe) {

@@ -1,6 +1,8 @@
-//! ListTransactions (key 66), versions 0 to 2: the transactional ids whose coordinator is this broker (KIP-664).
+//! ListTransactions (key 66), versions 0 to 2: lists the transactional ids that this broker
+//! coordinates (KIP-664).
 //!
-//! 1 by duration (KIP-994); 2 by a regular expression that the whole id must match (KIP-1152).
+//! Version 1 adds a duration filter (KIP-994); version 2 adds a regular expression that must match
+//! the whole id (KIP-1152).
 
 use std::collections::BTreeSet;
 
@@ -16,7 +18,7 @@ use crate::coordinators::transactions::{self, Listed, State};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Lists those that all filters let through.
+/// Lists the transactions that match all filters.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ListTransactionsRequest<'_>>()?;
     let pattern = body.transactional_id_pattern.filter(|pattern| !pattern.is_empty());

@@ -1,7 +1,7 @@
-//! Metadata (key 3), versions 0 to 13: brokers, topics, and who leads each partition.
+//! Metadata (key 3), versions 0 to 13: brokers, topics and partition leaders.
 //!
-//! A topic that is missing is created if both the client and `auto.create.topics.enable` allow it; the answer waits
-//! until it exists, so no client has to ask twice.
+//! A missing topic is created if both the client and `auto.create.topics.enable` allow it. The
+//! response waits until the topic exists, so the client need not retry.
 
 use std::collections::BTreeSet;
 
@@ -19,20 +19,21 @@ use crate::partitions::answer::Answer;
 use crate::server::endpoints::listed;
 use crate::server::rights::{Rights, create_allowed};
 
-/// One topic the client asks for. The order makes duplicates meet.
+/// A topic in the request. Ordered, so that a set removes duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Asked<'a> {
     Name(&'a str),
     Id(TopicId),
-    /// Neither, or an id in a version that cannot answer one.
+    /// Neither a name nor an id, or an id in a version that does not support ids.
     Nothing,
 }
 
-/// Describes what is asked for.
+/// Describes the brokers and the requested topics.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<MetadataRequest<'_>>()?;
     if request.shard.view.is_outdated(request.shard.node.broker_id) {
-        // Some clients ask for leaders only where they are connected. Without this connection they ask others.
+        // Some clients refresh metadata only over an existing connection. Closing it makes them try
+        // other brokers.
         return Err(Broken::CutOff);
     }
     let asked = asked(&body, request.version.number);
@@ -54,7 +55,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let told = Told { rights, operations: body.include_topic_authorized_operations };
     let topics = match &asked {
         None => {
-            // What may not be described is left out.
+            // Omit topics that the client may not describe.
             let seen = image.topics().filter(|topic| rights.sees_topic(topic));
             seen.map(|topic| told.describe(&image, topic)).collect()
         }
@@ -83,7 +84,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// The topics asked for, each once; `None` for all.
+/// Returns the requested topics without duplicates, or `None` for all topics.
 fn asked<'a>(body: &MetadataRequest<'a>, version: i16) -> Option<BTreeSet<Asked<'a>>> {
     let topics = body.topics.as_ref()?;
     if version == 0 && topics.is_empty() {
@@ -98,10 +99,10 @@ fn asked<'a>(body: &MetadataRequest<'a>, version: i16) -> Option<BTreeSet<Asked<
     Some(topics.iter().map(|topic| one(topic.name, topic.topic_id)).collect())
 }
 
-/// What an answer says of topics, and to whom.
+/// Builds topic entries subject to the client's ACLs.
 struct Told<'r> {
     rights: &'r Rights,
-    /// Whether the client wants to know what it may do with them.
+    /// Whether the client requested its authorized operations on each topic.
     operations: bool,
 }
 
@@ -126,7 +127,7 @@ impl Told<'_> {
                 },
             },
             Asked::Id(id) => match image.topic(id) {
-                // An id is no secret, but whose it is.
+                // Revealing that the id exists is harmless, but the topic's name must stay hidden.
                 Some(topic) if !self.rights.topic(Operation::Describe, topic) => refused(None, id),
                 Some(topic) => self.describe(image, topic),
                 None => MetadataResponseTopic {

@@ -22,13 +22,14 @@ use crate::server::pending::{Later, Pending};
 use crate::server::rights::Rights;
 use crate::shard::metrics::{Count, Stage};
 
-/// What a request holds while its answer waits, beside its own bytes.
+/// Estimated memory of a pending commit, in addition to its request bytes.
 const WAITING_BYTES: usize = 1024;
 
-/// Commits what can be committed; the rest is refused partition by partition. The next request may begin meanwhile.
+/// Commits the valid offsets and rejects the others individually. The next request may start before
+/// the commit is durable.
 pub(super) fn handle(request: Request, rights: Rights) -> Handled {
     request.shard.metrics.add(Count::OffsetCommits, 1);
-    // What cannot be decoded closes the connection, and that is known now.
+    // Decode now, because a malformed request must close the connection immediately.
     if let Err(error) = request.decode::<OffsetCommitRequest<'_>>() {
         return close(&error.into());
     }
@@ -37,13 +38,14 @@ pub(super) fn handle(request: Request, rights: Rights) -> Handled {
 }
 
 async fn commit(request: Request, rights: Rights) -> Answer {
-    let body = request.decode::<OffsetCommitRequest<'_>>().expect("it was decoded before");
+    let body = request.decode::<OffsetCommitRequest<'_>>().expect("the request was already decoded once");
     let shard = &request.shard;
     let may_group = rights.may(Operation::Read, ResourceType::Group, body.group_id);
     let image = shard.view.image();
     let by_id = request.version.number >= 10;
     let metadata_max = shard.groups.settings.metadata_bytes_max;
-    // What is wrong with each partition, in the order of the request; the same for all if the commit fails.
+    // Each partition's validation error, in request order. If the commit itself fails, its error
+    // applies to all valid partitions.
     let mut codes = Vec::new();
     let mut topics = Vec::new();
     for topic in &body.topics {
@@ -93,7 +95,8 @@ async fn commit(request: Request, rights: Rights) -> Answer {
         transaction: None,
         topics,
     };
-    // Now: when this is answered the connection may have been held back for it already, and nobody knows any more for how long.
+    // Read the throttle time now: by the time the response is built, the connection may have
+    // applied and reset it.
     let for_request_ms = request.held_back(Account::held_back);
     let committed =
         if may_group { groups::commit(shard, commit).await } else { Ok(Duration::ZERO) };
@@ -120,10 +123,10 @@ async fn commit(request: Request, rights: Rights) -> Answer {
         throttle_time_ms: for_request_ms
             .max(i32::try_from(held_back.as_millis()).unwrap_or(i32::MAX)),
     };
-    request.answer(&response).expect("names came from a request and fit an answer")
+    request.answer(&response).expect("names came from a request and fit in a response")
 }
 
-/// Whether an offset can be committed for a partition, with a text of the client's.
+/// Validates the partition and the metadata size of an offset to commit.
 pub(super) fn check(
     topic: &Topic,
     partition: i32,

@@ -1,4 +1,5 @@
-//! OffsetDelete (key 47), version 0: forget how far a group has read some partitions (KIP-496).
+//! OffsetDelete (key 47), version 0: deletes a group's committed offsets for some partitions
+//! (KIP-496).
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -14,7 +15,7 @@ use crate::partitions::scatter;
 use crate::server::account::Account;
 use crate::server::rights::Rights;
 
-/// Forgets what no member reads.
+/// Deletes the offsets of topics that no member is subscribed to.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<OffsetDeleteRequest<'_>>()?;
     let (error_code, topics) = match delete(request, rights, &body).await {
@@ -28,7 +29,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     request.answer(&OffsetDeleteResponse { error_code, throttle_time_ms, topics })
 }
 
-/// What became of each offset.
+/// Deletes the offsets and returns the result of each partition.
 async fn delete<'a>(
     request: &Request,
     rights: &Rights,

@@ -1,7 +1,8 @@
-//! OffsetFetch (key 9), versions 1 to 10: how far has a group read?
+//! OffsetFetch (key 9), versions 1 to 10: returns a group's committed offsets.
 //!
-//! 2 all topics, error of the group; 7 an offset that an open transaction may change is an error if the client wants stable
-//! ones (KIP-447); 8 many groups; 10 topics by id. Only what is on disk is told.
+//! Version 2 adds fetching all topics and a group-level error; version 7 adds `require_stable`,
+//! which fails offsets that an open transaction may change (KIP-447); version 8 adds multiple
+//! groups; version 10 identifies topics by id. Only durable offsets are returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::coordinators::groups::{self, Fetch, Fetched, Found};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Tells what is remembered.
+/// Returns the committed offsets.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<OffsetFetchRequest<'_>>()?;
     if request.version.number >= 8 {
@@ -44,7 +45,7 @@ async fn one(
     let code = fetched.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let found = match fetched {
         Ok(found) => found,
-        // Version 1 has no place for an error of the whole group.
+        // Version 1 has no group-level error field.
         Err(_code) if request.version.number < 2 => nothing(&fetch),
         Err(_code) => Vec::new(),
     };
@@ -59,7 +60,8 @@ async fn one(
     })
 }
 
-/// What a group remembers of the topics that the client may describe. It is told of no others, if it asks for all.
+/// Fetches a group's offsets for the topics that the client may describe. A request for all topics
+/// silently omits the others.
 async fn fetch_allowed(
     request: &Request,
     rights: &Rights,
@@ -69,7 +71,7 @@ async fn fetch_allowed(
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let image = request.shard.view.image();
-    // Each once: an offset may have kilobytes of metadata.
+    // Remove duplicate partitions, because each offset may have kilobytes of metadata.
     let mut seen: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
     for (name, indexes) in fetch.topics.iter_mut().flatten() {
         let seen = seen.entry(name).or_default();
@@ -98,17 +100,17 @@ async fn fetch_allowed(
     Ok(found)
 }
 
-/// The partitions asked for, without offsets.
+/// Returns the requested partitions without offsets.
 fn nothing(fetch: &Fetch) -> Fetched {
     let topics = fetch.topics.iter().flatten();
     let none = |indexes: &[i32]| indexes.iter().map(|index| (*index, Ok(None))).collect();
     topics.map(|(name, indexes)| (name.clone(), none(indexes))).collect()
 }
 
-/// One group's answer: topics by name and id, and what went wrong.
+/// The result for one group: offsets by topic name and id, and an error code.
 struct Told {
     topics: Vec<(String, TopicId, Vec<Found>)>,
-    /// Topics whose ids nobody knows, and the partitions asked for.
+    /// Unknown topic ids, with their requested partitions.
     unknown: Vec<(TopicId, Vec<i32>)>,
     code: ErrorCode,
 }
@@ -187,7 +189,7 @@ async fn ask(
         Ok(found) => {
             let id = |name: &str| image.topic_id(name);
             let topics = found.into_iter().filter_map(|(name, partitions)| {
-                // Who asks by id cannot be told of a topic that has none any more.
+                // A deleted topic has no id, so it is omitted from a response by id.
                 let id = if by_id { id(&name)? } else { TopicId::ZERO };
                 Some((name, id, partitions))
             });

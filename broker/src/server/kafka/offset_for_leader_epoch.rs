@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (key 23), versions 2 to 4: where did a leader's epoch end (KIP-320)?
+//! OffsetForLeaderEpoch (key 23), versions 2 to 4: returns the end offset of a leader epoch
+//! (KIP-320).
 
 use std::rc::Rc;
 
@@ -16,7 +17,7 @@ use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Looks each epoch up.
+/// Looks up the end offset of each requested epoch.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<OffsetForLeaderEpochRequest<'_>>()?;
     let image = request.shard.view.image();
@@ -58,7 +59,8 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// The last epoch not above the one asked for, and the offset after its last record; -1 and -1 if the log knows none.
+/// Returns the largest epoch that is at most the requested one, and its end offset; `(-1, -1)` if
+/// there is none.
 async fn end_of(
     _shard: Rc<Shard>,
     partition: Rc<Partition>,

@@ -35,26 +35,28 @@ use crate::shard::metrics::{Count, Stage};
 /// The first version with a transactional id and without message sets (KIP-98).
 const RECORD_BATCH_VERSION: i16 = 3;
 
-/// Fixes the order of the request's batches; the answer waits for the disk.
-#[expect(clippy::needless_pass_by_value, reason = "what is queued takes along what it needs")]
+/// Assigns offsets to the request's batches. The response is sent once they are durable.
+#[expect(clippy::needless_pass_by_value, reason = "queued handlers all take their arguments by value")]
 pub(super) fn handle(request: Request, rights: Rights) -> Handled {
     append(request, &rights, Author::Client, &[])
 }
 
-/// Whether a request comes from a producer with a transactional id: its first field is null if it does not.
+/// Returns true if the request has a transactional id, that is, its first field is not null.
 pub(super) fn is_transactional(request: &Request) -> bool {
     let has_field = request.version.number >= RECORD_BATCH_VERSION;
     let first = request.frame.get(request.body_at).filter(|_| has_field);
     first.is_some_and(|first| if request.version.flexible { *first != 0 } else { *first < 0x80 })
 }
 
-/// The same as [`handle`] for such a producer: partitions to which its transaction has not written yet must first join it.
+/// Like [`handle`], for a transactional producer: partitions that the transaction has not written
+/// to yet are first verified or added.
 pub(super) async fn handle_transactional(request: Request, rights: Rights) -> Handled {
     let refused = join(&request, &rights).await;
     append(request, &rights, Author::Transaction, &refused)
 }
 
-/// What is wrong with each partition of the request, as far as the producer's transaction is concerned.
+/// Verifies the request's partitions against the producer's transaction and returns each
+/// partition's error, if any.
 async fn join(request: &Request, rights: &Rights) -> Vec<Option<ErrorCode>> {
     let version = request.version.number;
     let mut refused = Vec::new();
@@ -71,7 +73,7 @@ async fn join(request: &Request, rights: &Rights) -> Vec<Option<ErrorCode>> {
         let by_id = version >= 13;
         let known =
             if by_id { image.topic(topic.topic_id) } else { image.topic_by_name(topic.name) };
-        // The transaction must not be told of what will not be written.
+        // Unauthorized partitions must not be added to the transaction.
         let known = known.filter(|known| rights.topic(Operation::Write, known));
         topic.partitions().map(move |partition| {
             let place = known.zip(PartitionIndex::new(partition.index));
@@ -81,8 +83,9 @@ async fn join(request: &Request, rights: &Rights) -> Vec<Option<ErrorCode>> {
     join_all(&request.shard, (id, version), partitions).await
 }
 
-/// Has the partitions to which something is about to be written join the transaction of `id`, by the rules of this version
-/// of Produce. Each comes with its batch, and its place if it may be written to. Answers what is wrong with each.
+/// Adds the partitions to the transaction of `id`, or verifies them, as this Produce version
+/// requires. Each item holds a batch and, if authorized, its topic and partition. Returns each
+/// partition's error, if any.
 pub(in crate::server) async fn join_all<'a>(
     shard: &Rc<Shard>,
     (id, version): (&str, i16),
@@ -94,7 +97,7 @@ pub(in crate::server) async fn join_all<'a>(
         refused.push(None);
         let header = records.and_then(BatchHeader::peek);
         let header = header.filter(|it| it.attributes().has(Attributes::TRANSACTIONAL));
-        // What is wrong with the others, the append says.
+        // Skip the other batches; the append reports their errors.
         let Some((header, (topic, index))) = header.zip(place) else { continue };
         let producer = ProducerId::new(header.producer_id());
         producers.extend(producer.zip(ProducerEpoch::new(header.producer_epoch())));
@@ -107,12 +110,12 @@ pub(in crate::server) async fn join_all<'a>(
     }
     let outcomes = match (producers.pop_first(), producers.is_empty()) {
         (Some(producer), true) => {
-            // From version 12 on the client leaves it to the broker.
+            // From version 12 the broker adds partitions on the client's behalf.
             let rules = if version >= 12 { EPOCH_EACH } else { 0 };
             transactions::join(shard, id, producer, rules, &batches).await
         }
         (None, _) => Vec::new(),
-        // One request is one producer's.
+        // All batches of a request must come from one producer.
         (Some(_), false) => vec![Err(ErrorCode::InvalidProducerIdMapping); batches.len()],
     };
     for (slot, outcome) in slots.into_iter().zip(outcomes) {
@@ -121,12 +124,12 @@ pub(in crate::server) async fn join_all<'a>(
     refused
 }
 
-/// What a producer is told when its transaction's coordinator refuses, in codes that clients of its version know.
+/// Maps a transaction coordinator error to a code that producers of this version handle correctly.
 fn told(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::TransactionAbortable if version < 11 => ErrorCode::InvalidTxnState,
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        // It shall come again, here.
+        // Make the producer retry on this broker.
         ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator
@@ -136,7 +139,8 @@ fn told(code: ErrorCode, version: i16) -> ErrorCode {
     }
 }
 
-/// Clients' own words for these codes speak of other things. Of a transaction's answers only this one has room for ours.
+/// Adds a message to the codes whose default client messages mislead. Produce is the only
+/// transactional response with a field for one.
 pub(in crate::server) fn explained(code: ErrorCode) -> Refusal {
     let why = match code {
         ErrorCode::InvalidProducerEpoch => {
@@ -149,7 +153,7 @@ pub(in crate::server) fn explained(code: ErrorCode) -> Refusal {
     Refusal::new(code, why)
 }
 
-/// `refused` is what is wrong with each partition, as far as that is known.
+/// Appends the request's batches. `txn_errors` holds each partition's verification error, if any.
 fn append(
     request: Request,
     rights: &Rights,
@@ -264,17 +268,17 @@ fn append_message_set(
     }
 }
 
-/// A topic of the answer and the partitions asked for; outcomes follow in the same order.
+/// A topic of the response and its requested partitions, in the same order as the results.
 struct TopicReply {
     name: Rc<str>,
     id: TopicId,
     indexes: Vec<i32>,
 }
 
-/// What is needed to answer once the outcomes are final.
+/// The data needed to build the response once the results are final.
 struct Reply {
     request: Request,
-    /// How long the client is held back because of a quota.
+    /// The client's quota throttle time.
     held_back_ms: i32,
     topics: Vec<TopicReply>,
 }
@@ -314,9 +318,9 @@ impl AppendReply for Reply {
         let mut bytes = self.request.answer_head();
         match body.encode(&mut bytes, self.request.version) {
             Ok(()) => Answer::new(with_length(bytes, 0)),
-            // Every field was set for the request's own version.
+            // Not expected: every field was set for the request's version.
             Err(error) => {
-                tracing::error!(%error, "a produce answer could not be encoded");
+                tracing::error!(%error, "failed to encode a produce response");
                 Answer::default()
             }
         }

@@ -1,6 +1,7 @@
-//! RemoveRaftVoter (key 81), version 0: have a coordinator leave the quorum behind the metadata log.
+//! RemoveRaftVoter (key 81), version 0: removes a coordinator from the metadata quorum.
 //!
-//! It is answered once the controller has taken the request; DescribeQuorum shows when it has left.
+//! The response is sent once the controller has accepted the request; DescribeQuorum shows when the
+//! removal is complete.
 
 use metadata::acl::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -11,7 +12,7 @@ use crate::cluster::quorum::{self, Change};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Takes the request to the controller.
+/// Forwards the request to the controller.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<RemoveRaftVoterRequest<'_>>()?;
     if !rights.cluster(Operation::Alter) {
@@ -21,7 +22,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
             ..RemoveRaftVoterResponse::default()
         });
     }
-    // A number that no coordinator can have is none's.
+    // Map a negative id to one that matches no coordinator.
     let leaving = Change::Leave(u32::try_from(body.voter_id).unwrap_or(u32::MAX));
     let outcome = quorum::change(&request.shard, body.cluster_id, leaving).await;
     request.note(std::iter::once(body.voter_id.to_string().as_str()), [&outcome]);

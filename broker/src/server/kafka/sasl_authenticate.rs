@@ -1,4 +1,5 @@
-//! SaslAuthenticate (key 36), versions 0 to 2, where nobody has to log in. Where clients must, `server/login.rs` answers.
+//! SaslAuthenticate (key 36), versions 0 to 2, on listeners without SASL. On SASL listeners
+//! `server/login.rs` handles it.
 
 use protocol::ErrorCode;
 use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
@@ -6,7 +7,7 @@ use protocol::kafka::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthentica
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;
 
-/// Says that there is no login here.
+/// Responds with `ILLEGAL_SASL_STATE`.
 pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
     request.decode::<SaslAuthenticateRequest<'_>>()?;
     request.answer(&SaslAuthenticateResponse {

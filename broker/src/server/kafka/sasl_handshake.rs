@@ -1,5 +1,5 @@
-//! SaslHandshake (key 17), versions 0 and 1, where nobody has to log in: a client that wants to is told that it need not.
-//! Where it must, `server/login.rs` answers.
+//! SaslHandshake (key 17), versions 0 and 1, on listeners without SASL, where it is rejected. On
+//! SASL listeners `server/login.rs` handles it.
 
 use protocol::ErrorCode;
 use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -7,7 +7,7 @@ use protocol::kafka::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeRespons
 use super::{Broken, Request};
 use crate::partitions::answer::Answer;
 
-/// Says that there are no mechanisms.
+/// Responds with `ILLEGAL_SASL_STATE` and no mechanisms.
 pub(super) async fn handle(request: &Request) -> Result<Answer, Broken> {
     request.decode::<SaslHandshakeRequest<'_>>()?;
     let error_code = ErrorCode::IllegalSaslState;

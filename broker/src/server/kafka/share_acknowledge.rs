@@ -1,6 +1,6 @@
-//! ShareAcknowledge (key 79), versions 1 and 2: a member of a share group says what became of the records it got.
+//! ShareAcknowledge (key 79), versions 1 and 2: a share consumer acknowledges acquired records.
 //!
-//! 2 renews locks. What both this and ShareFetch need stands here, too.
+//! Version 2 adds lock renewal. This file also holds the helpers shared with ShareFetch.
 
 use metadata::Image;
 use metadata::acl::{Operation, ResourceType};
@@ -19,12 +19,12 @@ use crate::server::endpoints::{Hints, Seen};
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Members make their ids themselves, as text of a UUID.
+/// Maximum length of a member id, which the client generates as a UUID string.
 const MEMBER_BYTES_MAX: usize = 36;
 /// The acknowledge type that renews a lock.
 const RENEW: i8 = 4;
 
-/// Why a whole request is refused.
+/// An error that applies to a whole share request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Refused {
     pub(super) code: ErrorCode,
@@ -32,7 +32,7 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    /// The client has sent what makes no sense.
+    /// Creates an `INVALID_REQUEST` error with a message.
     pub(super) const fn bad(message: &'static str) -> Self {
         Self { code: ErrorCode::InvalidRequest, message: Some(message) }
     }
@@ -44,16 +44,16 @@ impl From<ErrorCode> for Refused {
     }
 }
 
-/// What a request says of partitions.
+/// The partition data of a share request: session changes and acknowledgements.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
     pub(super) changes: Changes,
     pub(super) acks: Vec<Acks>,
-    /// Partitions that are not there, and the code for that.
+    /// Unknown or unauthorized partitions, each with its error code.
     pub(super) unknown: Vec<(TopicId, i32, ErrorCode)>,
 }
 
-/// Takes acknowledgements in; they are written when the answer leaves.
+/// Applies the acknowledgements. They are persisted before the response is sent.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ShareAcknowledgeRequest<'_>>()?;
     match serve(request, rights, &body).await {
@@ -141,7 +141,7 @@ fn respond(request: &Request, who: &Who, mut outcomes: Vec<Outcome>) -> Result<A
     })
 }
 
-/// Who asks, if that can be a member of a share group.
+/// Validates and authorizes the request's group and member id.
 pub(super) fn who(
     request: &Request,
     rights: &Rights,
@@ -160,16 +160,16 @@ pub(super) fn who(
     Ok(Who { group: group.into(), member: member.into() })
 }
 
-/// Locks are renewed by requests that say so, and by no others.
+/// Rejects renewals in a request that does not set `is_renew_ack`.
 pub(super) fn check_renewals(acks: &[Acks], is_renewal: bool) -> Result<(), Refused> {
     let mut types = acks.iter().flat_map(|one| &one.batches).flat_map(|one| &one.acknowledge_types);
     if !is_renewal && types.any(|one| *one == RENEW) {
-        return Err(Refused::bad("The request renews locks without saying so."));
+        return Err(Refused::bad("The request renews locks but IsRenewAck is not set."));
     }
     Ok(())
 }
 
-/// The partition that a client means, if it may read it.
+/// Resolves a topic id and partition index, if the client may read the topic.
 pub(super) fn find_allowed(
     image: &Image,
     rights: &Rights,
@@ -182,7 +182,7 @@ pub(super) fn find_allowed(
     }
 }
 
-/// The partition that a client or another broker means.
+/// Resolves a topic id and partition index without authorization.
 pub(super) fn find(image: &Image, topic: TopicId, index: i32) -> Result<TopicPartition, ErrorCode> {
     let known = image.topic(topic).ok_or(ErrorCode::UnknownTopicId)?;
     let index = PartitionIndex::new(index).filter(|index| known.partition(*index).is_some());
@@ -190,13 +190,13 @@ pub(super) fn find(image: &Image, topic: TopicId, index: i32) -> Result<TopicPar
     Ok(TopicPartition { topic, index })
 }
 
-/// For how long records are a member's own.
+/// The group's acquisition lock timeout, in milliseconds.
 pub(super) fn lock_ms(shard: &Shard, who: &Who) -> i32 {
     let lock = shard.shares.settings_of(shard, &who.group).rules.lock;
     i32::try_from(lock.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Who leads a partition that was asked for at the wrong broker.
+/// Returns the current leader of a partition that was requested from the wrong broker.
 pub(super) fn leader<'a>(
     shard: &'a Shard,
     hints: &mut Hints<'a>,
@@ -207,7 +207,7 @@ pub(super) fn leader<'a>(
     ShareLeader { leader_id, leader_epoch }
 }
 
-/// Where to reach a broker.
+/// Converts a broker endpoint to its wire form.
 pub(super) fn endpoint<'a>(broker: &Seen<'a>) -> ShareNodeEndpoint<'a> {
     ShareNodeEndpoint {
         node_id: broker.id.get(),

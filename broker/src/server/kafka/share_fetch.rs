@@ -1,7 +1,7 @@
-//! ShareFetch (key 78), versions 1 and 2: a member of a share group gets records for itself, and says what became of those
-//! before.
+//! ShareFetch (key 78), versions 1 and 2: a share consumer acquires records and acknowledges
+//! earlier ones.
 //!
-//! 2 takes no more records than wanted if asked, and renews locks.
+//! Version 2 adds a strict record limit and lock renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,27 +27,30 @@ use crate::server::endpoints::Hints;
 use crate::server::rights::Rights;
 use crate::shard::metrics::Count;
 
-/// A client that wants so many records at most, and not up to the end of a batch.
+/// The acquire mode that limits the number of records exactly, rather than rounding up to a batch
+/// boundary.
 const RECORD_LIMIT: i8 = 1;
-/// A member waits no longer for a larger answer: others that want less may take all room as it comes.
+/// Maximum time to wait for more records to fill a response. Other members with smaller requests
+/// may keep acquiring records as soon as they are available.
 const GATHER_MAX: Duration = Duration::from_millis(50);
-/// The longest time for which a member is held back at once, if its locks do not end before. It must not take the broker for dead.
+/// Maximum throttle time per request, unless the locks expire sooner, so that the client does not
+/// consider the broker dead.
 const HELD_BACK_MAX: Duration = Duration::from_secs(10);
 
-/// What is answered, partition by partition.
+/// The per-partition results of a share fetch.
 #[derive(Default)]
 struct Found {
     parts: Vec<(TopicPartition, Part)>,
-    /// Acknowledgements, and what became of them.
+    /// The result of each partition's acknowledgements.
     acks: Vec<Outcome>,
-    /// Partitions that are not there.
+    /// Unknown or unauthorized partitions, each with its error code.
     unknown: Vec<(TopicId, i32, ErrorCode)>,
-    /// Partitions with acknowledgements, if there are unknown ones.
+    /// The partitions that had acknowledgements; filled only if `unknown` is not empty.
     with_acks: BTreeSet<(TopicId, i32)>,
     loan: Option<Permit>,
 }
 
-/// Takes acknowledgements in, gets records, waits if need be, and answers.
+/// Applies the acknowledgements and acquires records, waiting for them if necessary.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     request.shard.metrics.add(Count::FetchRequests, 1);
     let body = request.decode::<ShareFetchRequest<'_>>()?;
@@ -77,19 +80,20 @@ async fn serve(
     let epoch = body.share_session_epoch;
     let asked = asked(&shard.view.image(), rights, body);
     if epoch == FIRST && !asked.acks.is_empty() {
-        return Err(Refused::bad("The first request of a share session has no acknowledgements."));
+        return Err(Refused::bad("The first request of a share session must not have acknowledgements."));
     }
     if body.is_renew_ack
         && [body.max_bytes, body.min_bytes, body.max_records, body.max_wait_ms] != [0; 4]
     {
-        return Err(Refused::bad("A request that renews locks fetches nothing."));
+        return Err(Refused::bad("A request that renews locks must not fetch records."));
     }
     share_acknowledge::check_renewals(&asked.acks, body.is_renew_ack)?;
     let wait = Duration::from_millis(u64::try_from(body.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let deadline = shard.world.now() + wait;
     let turn = shares::turn(shard, &who, epoch, Some(asked.changes)).await;
     if turn == Err(ErrorCode::ShareSessionLimitReached) {
-        // Or clients that find no room would ask without a pause.
+        // Delay the error, or clients would retry in a tight loop while the session limit is
+        // reached.
         let _either_way = shard.world.timeout(wait, shard.until_stopping()).await;
     }
     let Turn { mut partitions, begun, left } = turn?;
@@ -109,7 +113,7 @@ async fn serve(
     }
     shares::leave(shard, &who, left).await;
     if rights.are_checked() {
-        // They may have changed since the session learned of a partition.
+        // ACLs may have changed since a partition was added to the session.
         let image = shard.view.image();
         partitions.retain(|id| {
             let may = rights.id(Operation::Read, &image, id.topic);
@@ -120,7 +124,7 @@ async fn serve(
             may
         });
     }
-    // Acknowledgements are always taken.
+    // Acknowledgements are applied even if the client is throttled.
     let now = shard.world.now();
     let quota_bytes = request.account.as_ref().map_or(u32::MAX, |it| it.fetch_bytes_max(now));
     if body.is_renew_ack || quota_bytes == 0 {
@@ -131,7 +135,7 @@ async fn serve(
             records: body.max_records.into(),
             exactly: body.share_acquire_mode == RECORD_LIMIT,
             gathers_until: now + GATHER_MAX,
-            // What cannot be read is told at once.
+            // Report partition errors without waiting.
             deadline: if found.unknown.is_empty() { deadline } else { now },
             at_least_one: true,
             min_bytes: usize::try_from(body.min_bytes.min(body.max_bytes)).unwrap_or(0),
@@ -147,12 +151,12 @@ async fn serve(
     Ok((who, found))
 }
 
-/// The name under which the connection remembers to end the session.
+/// The key of the disconnect callback that closes this member's share session.
 pub(super) fn about(who: &Who) -> String {
     format!("share session {} {}", who.group, who.member)
 }
 
-/// The session is over when the connection is.
+/// Closes the share session when the connection closes.
 fn end_with_connection(request: &Request, who: &Who, number: u64) {
     let (shard, lost) = (Rc::clone(&request.shard), who.clone());
     request.client.when_left(about(who), move || {
@@ -163,7 +167,7 @@ fn end_with_connection(request: &Request, who: &Who, number: u64) {
     });
 }
 
-/// What the request says of partitions.
+/// Extracts the request's session changes and acknowledgements.
 fn asked(image: &Image, rights: &Rights, body: &ShareFetchRequest<'_>) -> Asked {
     let mut asked = Asked::default();
     for topic in &body.topics {
@@ -197,13 +201,13 @@ fn respond(request: &Request, who: &Who, mut found: Found) -> Result<Answer, Bro
     let mut topics: BTreeMap<TopicId, Vec<_>> = BTreeMap::new();
     let mut pieces: Vec<Vec<Piece>> = Vec::new();
     let records_bytes = found.parts.iter().map(|(_, part)| part.bytes).sum();
-    // Of a partition that is named twice, an error counts.
+    // If a partition is listed twice, its error takes precedence.
     found.acks.sort_by_key(|(_, outcome)| outcome.is_err());
     let mut acks = BTreeMap::new();
     acks.extend(found.acks);
-    // The partitions of a topic stand together, and their records with them.
+    // Sort so that each topic's partitions, and their records, are adjacent.
     found.parts.sort_by_key(|(id, _)| *id);
-    // Partitions with something to say; those whose acknowledgements are all there is come behind.
+    // First the partitions with records or errors; those with only acknowledgement results follow.
     for (id, part) in found.parts {
         let ack = acks.remove(&id);
         if part.error == ErrorCode::None && part.acquired.is_empty() && ack.is_none() {
@@ -248,7 +252,8 @@ fn respond(request: &Request, who: &Who, mut found: Found) -> Result<Answer, Bro
     let topics: Vec<TopicParts<'_>> = topics.into_iter().collect();
     let endpoints: Vec<_> = hints.endpoints().map(share_acknowledge::endpoint).collect();
     let lock_ms = share_acknowledge::lock_ms(shard, who);
-    // While a connection is not read, nothing can be acknowledged by it.
+    // A muted connection cannot send acknowledgements, so throttle for at most half the lock
+    // timeout.
     let most = HELD_BACK_MAX.min(Duration::from_millis(u64::from(lock_ms.unsigned_abs()) / 2));
     let held_back = |account: &Account, now| account.consumed_within(now, records_bytes, most);
     let head = ShareFetchHead {

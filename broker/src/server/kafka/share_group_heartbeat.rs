@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat (key 76), version 1: join, stay in, or leave a share group.
+//! ShareGroupHeartbeat (key 76), version 1: joins, stays in or leaves a share group.
 
 use metadata::control::SHARE_VERSION;
 use protocol::ErrorCode;
@@ -12,10 +12,10 @@ use crate::coordinators::groups::{self, LEAVE, Refusal, ShareHeartbeat, Told};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Members make their ids themselves, as text of a UUID.
+/// Maximum length of a member id, which the client generates as a UUID string.
 const MEMBER_BYTES_MAX: usize = 36;
 
-/// Hands the heartbeat to the group.
+/// Passes the heartbeat to the group coordinator.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<ShareGroupHeartbeatRequest<'_>>()?;
     let names = body.subscribed_topic_names.iter().flatten().copied();
@@ -52,7 +52,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-/// What can be seen to be wrong without the group, in the order in which Kafka looks.
+/// Validates the request without the group's state, in the same order as Kafka.
 fn check(request: &Request, body: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     let bad = |message| Err(Refusal { code: ErrorCode::InvalidRequest, message });
     if request.shard.view.image().feature(SHARE_VERSION).unwrap_or(0) < 1 {

@@ -1,5 +1,6 @@
-//! ReadShareGroupState, WriteShareGroupState and DeleteShareGroupState (keys 84 to 86): another broker leads a partition that a share
-//! group reads, and the group's state there is kept here. Clients never ask this.
+//! ReadShareGroupState, WriteShareGroupState and DeleteShareGroupState (keys 84 to 86):
+//! inter-broker requests from the leader of a share partition to the share coordinator on this
+//! broker. Clients never send them.
 
 use std::rc::Rc;
 
@@ -21,7 +22,7 @@ use super::share_acknowledge::find;
 use crate::coordinators::shares::{self, Kept};
 use crate::shard::Shard;
 
-/// Tells another broker what is written.
+/// Returns the persisted state of share partitions.
 pub(in crate::server) async fn read(
     shard: &Rc<Shard>,
     body: &ReadShareGroupStateRequest<'_>,
@@ -59,7 +60,7 @@ pub(in crate::server) async fn read(
     ReadShareGroupStateResponse { results }
 }
 
-/// Writes down what another broker says.
+/// Persists the state of share partitions.
 pub(in crate::server) async fn write(
     shard: &Rc<Shard>,
     body: &WriteShareGroupStateRequest<'_>,
@@ -85,7 +86,7 @@ pub(in crate::server) async fn write(
     WriteShareGroupStateResponse { results }
 }
 
-/// Forgets what another broker names.
+/// Deletes the state of share partitions.
 pub(in crate::server) async fn delete(
     shard: &Rc<Shard>,
     body: &DeleteShareGroupStateRequest<'_>,

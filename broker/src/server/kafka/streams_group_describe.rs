@@ -1,6 +1,6 @@
-//! StreamsGroupDescribe (key 89), versions 0 and 1: the state and the members of groups of Kafka Streams.
+//! StreamsGroupDescribe (key 89), versions 0 and 1: the state and members of Kafka Streams groups.
 //!
-//! 1 the assignor. Descriptions of topologies (KIP-1331) are not kept.
+//! Version 1 adds the assignor. Topology descriptions (KIP-1331) are not stored.
 
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::STREAMS_VERSION;
@@ -12,13 +12,13 @@ use protocol::kafka::streams_group_heartbeat::{KeyValue, StreamsTopic};
 
 use super::consumer_group_describe::Look;
 use super::{Broken, Request};
-use crate::coordinators::groups::{self, DescribedStreams, StreamsPerson, Tasks, to_ids};
+use crate::coordinators::groups::{self, StreamsGroupDescription, StreamsMemberDescription, Tasks, to_ids};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
 /// The only assignor.
 const STICKY: &str = "sticky";
-/// No description is kept.
+/// The topology description status for "not stored".
 const NOT_STORED: i8 = 1;
 
 /// Describes each group.
@@ -28,7 +28,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     let describe = async |group: &str| groups::describe_streams(&request.shard, group).await;
     let is_hidden = |name: &&str| !rights.sees(Operation::Describe, ResourceType::Topic, name);
     let hidden =
-        |seen: &DescribedStreams| rights.are_checked() && seen.topics().iter().any(is_hidden);
+        |seen: &StreamsGroupDescription| rights.are_checked() && seen.topics().iter().any(is_hidden);
     let found = look.at(&body.group_ids, describe, hidden).await;
     let asked = body.include_authorized_operations;
     let topology_description_status = i8::from(body.include_topology_description) * NOT_STORED;
@@ -58,7 +58,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     })
 }
 
-fn topology(seen: &DescribedStreams) -> Option<DescribedTopology<'_>> {
+fn topology(seen: &StreamsGroupDescription) -> Option<DescribedTopology<'_>> {
     let told = seen.topology.as_ref()?.told();
     let parts = told.subtopologies.into_iter().map(|part| DescribedSubtopology {
         subtopology_id: part.subtopology_id,
@@ -70,8 +70,8 @@ fn topology(seen: &DescribedStreams) -> Option<DescribedTopology<'_>> {
     Some(DescribedTopology { epoch: told.epoch, subtopologies: Some(parts.collect()) })
 }
 
-/// The application's own topics with the partitions that they have, or must have.
-fn counted<'a>(seen: &DescribedStreams, topics: Vec<StreamsTopic<'a>>) -> Vec<StreamsTopic<'a>> {
+/// Fills in the actual or required partition count of the application's internal topics.
+fn counted<'a>(seen: &StreamsGroupDescription, topics: Vec<StreamsTopic<'a>>) -> Vec<StreamsTopic<'a>> {
     let count = |topic: &StreamsTopic<'a>| seen.own.get(topic.name).copied();
     let counted = topics.into_iter().map(|topic| StreamsTopic {
         partitions: count(&topic).unwrap_or(topic.partitions),
@@ -80,7 +80,7 @@ fn counted<'a>(seen: &DescribedStreams, topics: Vec<StreamsTopic<'a>>) -> Vec<St
     counted.collect()
 }
 
-fn member(member: &StreamsPerson) -> StreamsGroupMember<'_> {
+fn member(member: &StreamsMemberDescription) -> StreamsGroupMember<'_> {
     let who = &member.who;
     let tags = who.tags.iter().map(|(key, value)| KeyValue { key, value });
     StreamsGroupMember {

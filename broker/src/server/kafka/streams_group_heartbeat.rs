@@ -1,7 +1,8 @@
-//! StreamsGroupHeartbeat (key 88), versions 0 and 1: join, stay in, or leave a group of Kafka Streams.
+//! StreamsGroupHeartbeat (key 88), versions 0 and 1: joins, stays in or leaves a Kafka Streams
+//! group.
 //!
-//! The answer says that the group is on disk. If topics of the application's own are missing they are made before it leaves, as far
-//! as the client may make them; the next heartbeat finds them.
+//! The response is sent once the group state is durable. Missing internal topics of the application
+//! are created before responding, if the client is authorized; the next heartbeat then finds them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,23 +22,23 @@ use super::{Broken, Request};
 use crate::controller::decide::carry_out;
 use crate::controller::topics;
 use crate::coordinators::groups::{
-    self, AWAY, Refusal, StreamsBeat, StreamsTold, Tasks, Topology, from_ids, to_ids,
+    self, AWAY, Refusal, StreamsHeartbeat, StreamsHeartbeatResult, Tasks, Topology, from_ids, to_ids,
 };
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// What a member may tell of itself, its topology aside.
+/// Maximum size of a member's metadata, excluding its topology.
 const MEMBER_BYTES_MAX: usize = 16 * 1024;
-/// Kafka Streams numbers them; they are compared for each task.
+/// Maximum length of a subtopology id. Kafka Streams uses numbers; ids are compared for every task.
 const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
-/// What a tag counts for beside its text, so that there are not too many empty ones.
+/// Overhead charged per client tag, which bounds the number of empty tags.
 const TAG_BYTES: usize = 8;
-/// So many topics are named that could not be made.
+/// Maximum number of failed topic creations named in the status.
 const FAILED_MAX: usize = 3;
 
-/// Hands the heartbeat to the group, and makes the topics that it misses.
+/// Passes the heartbeat to the group coordinator and creates the missing internal topics.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
-    // An application may have hundreds of small parts.
+    // Use relaxed decoding limits, because an application may have hundreds of small subtopologies.
     let mut from = request.body().roomy();
     let body = StreamsGroupHeartbeatRequest::decode(&mut from, request.version)?;
     let beat = match may(request, rights, &body).and_then(|()| check(request, &body)) {
@@ -45,7 +46,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         Ok(()) => may_join(request, rights, &body).await.and_then(|()| command(request, &body)),
     };
     let mut told = match beat {
-        Err(refusal) => StreamsTold::refused(refusal),
+        Err(refusal) => StreamsHeartbeatResult::refused(refusal),
         Ok(beat) => groups::streams_heartbeat(&request.shard, body.group_id, beat).await,
     };
     let missing = std::mem::take(&mut told.missing);
@@ -58,7 +59,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     request.answer(&answer(&told))
 }
 
-/// Whether the client may be a member, and know of every topic that the application names.
+/// Checks that the client may join the group and describe every topic in the topology.
 fn may(
     request: &Request,
     rights: &Rights,
@@ -69,13 +70,14 @@ fn may(
     if names.iter().any(|name| topic_name::is_internal(name) || topic_name::check(name).is_err()) {
         return Err(Refusal {
             code: ErrorCode::StreamsInvalidTopology,
-            message: "The topology names a topic that cannot be one of an application.",
+            message: "The topology uses an internal or invalid topic name.",
         });
     }
     may_be_member(request, rights, body.group_id, names.into_iter())
 }
 
-/// A member with an outdated topology gets tasks of the group's: it must be allowed to know of those topics, too.
+/// A member with an outdated topology is assigned tasks of the group's topology, so it must be
+/// authorized to describe those topics too.
 async fn may_join(
     request: &Request,
     rights: &Rights,
@@ -92,7 +94,7 @@ async fn may_join(
     Ok(())
 }
 
-/// What can be seen to be wrong without the group, in the order in which Kafka looks.
+/// Validates the request without the group's state, in the same order as Kafka.
 fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     let bad = |message| Err(Refusal { code: ErrorCode::InvalidRequest, message });
     if request.shard.view.image().feature(STREAMS_VERSION).unwrap_or(0) < 1 {
@@ -156,13 +158,13 @@ fn check(request: &Request, body: &StreamsGroupHeartbeatRequest<'_>) -> Result<(
 fn command(
     request: &Request,
     body: &StreamsGroupHeartbeatRequest<'_>,
-) -> Result<StreamsBeat, Refusal> {
+) -> Result<StreamsHeartbeat, Refusal> {
     let text = |text: Option<&str>| text.map(str::to_owned);
     let tasks = |ids: &Option<Vec<TaskIds<'_>>>| ids.as_deref().map(from_ids);
     let owned = tasks(&body.active_tasks).zip(tasks(&body.standby_tasks));
     let owned = owned.zip(tasks(&body.warmup_tasks));
     let tags = body.client_tags.as_ref();
-    Ok(StreamsBeat {
+    Ok(StreamsHeartbeat {
         member_id: Arc::from(body.member_id),
         epoch: body.member_epoch,
         instance_id: text(body.instance_id),
@@ -182,7 +184,8 @@ fn command(
     })
 }
 
-/// Makes topics, if the client may make all of them; says what went wrong, if anything.
+/// Creates the topics if the client is authorized for all of them. Returns a description of the
+/// failure, if any.
 async fn make(request: &Request, rights: &Rights, missing: Vec<NewTopic>) -> Option<String> {
     let may_all = rights.sees(Operation::Create, ResourceType::Cluster, CLUSTER);
     let refused = |topic: &&NewTopic| {
@@ -202,7 +205,7 @@ async fn make(request: &Request, rights: &Rights, missing: Vec<NewTopic>) -> Opt
     );
     request.note(names.iter().map(String::as_str), &results);
     let failed = names.iter().zip(&results).filter_map(|(name, result)| {
-        // Another member was faster.
+        // Ignore topics that another member created first.
         let refusal = result.as_ref().err()?;
         let is_there = refusal.code == ErrorCode::TopicAlreadyExists;
         (!is_there).then(|| format!("{name} ({})", refusal.message))
@@ -211,7 +214,7 @@ async fn make(request: &Request, rights: &Rights, missing: Vec<NewTopic>) -> Opt
     (!failed.is_empty()).then(|| format!("Creation failed: {}.", failed.join(", ")))
 }
 
-fn answer(told: &StreamsTold) -> StreamsGroupHeartbeatResponse<'_> {
+fn answer(told: &StreamsHeartbeatResult) -> StreamsGroupHeartbeatResponse<'_> {
     let tasks = told.tasks.as_ref();
     let statuses = told.statuses.iter();
     let statuses = statuses

@@ -1,6 +1,7 @@
-//! SyncGroup (key 14), versions 0 to 5: the leader hands out the work of a generation, every member gets its share.
+//! SyncGroup (key 14), versions 0 to 5: the group leader submits a generation's assignments, and
+//! each member receives its own.
 //!
-//! 5 the kind of group and its protocol are compared (KIP-559).
+//! Version 5 validates the protocol type and name (KIP-559).
 
 use bytes::Bytes;
 use metadata::acl::{Operation, ResourceType};
@@ -12,7 +13,7 @@ use crate::coordinators::groups::{self, SyncRequest};
 use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 
-/// Gets the member's share; the answer waits for the leader and for the disk.
+/// Returns the member's assignment once the group leader has submitted it and it is durable.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<SyncGroupRequest<'_>>()?;
     if !rights.may(Operation::Read, ResourceType::Group, body.group_id) {

@@ -1,7 +1,9 @@
-//! TxnOffsetCommit (key 28), versions 0 to 6: how far a group has read, if the transaction is committed.
+//! TxnOffsetCommit (key 28), versions 0 to 6: commits a group's offsets as part of a transaction.
 //!
-//! 3 the member is checked (KIP-447); 4 abortable errors; 5 the group joins the transaction by itself (KIP-890); 6 topics by id.
-//! The answer says that the offsets are on disk. They count when the transaction's marker is there, too.
+//! Version 3 validates the member (KIP-447); version 4 adds abortable errors; version 5 adds the
+//! group to the transaction implicitly (KIP-890); version 6 identifies topics by id. The response
+//! is sent once the offsets are durable. They take effect when the transaction's commit marker is
+//! written.
 
 use std::rc::Rc;
 
@@ -20,7 +22,7 @@ use crate::partitions::answer::Answer;
 use crate::server::rights::Rights;
 use crate::shard::metrics::Count;
 
-/// Notes what can be noted; the rest is refused partition by partition.
+/// Stores the valid offsets and rejects the others individually.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     request.shard.metrics.add(Count::OffsetCommits, 1);
     let body = request.decode::<TxnOffsetCommitRequest<'_>>()?;
@@ -59,7 +61,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     request.answer(&response)
 }
 
-/// What is wrong with each partition, in the order of the request, and the offsets with which nothing is.
+/// Returns each partition's error code, in request order, and the offsets that are valid.
 fn sort(
     request: &Request,
     rights: &Rights,
@@ -135,10 +137,11 @@ async fn commit(
     Ok(())
 }
 
-/// What a client is told, in codes that those of its version know.
+/// Maps an error to a code that clients of this version handle correctly.
 fn told(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
-        // The group's home is here; it is the transaction's that cannot be asked.
+        // The group coordinator is on this broker; the transaction coordinator is the one that is
+        // unreachable.
         ErrorCode::NetworkException | ErrorCode::NotEnoughReplicas => {
             ErrorCode::CoordinatorNotAvailable
         }

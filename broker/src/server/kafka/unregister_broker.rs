@@ -1,4 +1,4 @@
-//! UnregisterBroker (key 64), version 0: forget a broker that will not come back.
+//! UnregisterBroker (key 64), version 0: removes the registration of a decommissioned broker.
 
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::{Command, Refusal, Reply};
@@ -10,7 +10,7 @@ use crate::controller::decide::{decide, unexpected};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Has the controller forget it.
+/// Forwards the request to the controller.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<UnregisterBrokerRequest>()?;
     if !rights.cluster(Operation::Alter) {

@@ -1,4 +1,4 @@
-//! UpdateFeatures (key 57), versions 0 to 2: change the levels of features that the cluster has agreed on.
+//! UpdateFeatures (key 57), versions 0 to 2: changes the cluster's finalized feature levels.
 
 use metadata::acl::{Operation, ResourceType};
 use metadata::control::{Command, FeatureUpdate, Mode, Reply, UpgradeType};
@@ -12,7 +12,7 @@ use crate::controller::decide::{decide, unexpected};
 use crate::partitions::answer::Answer;
 use crate::server::rights::{Rights, words};
 
-/// Has the controller change all levels, or none.
+/// Forwards the updates to the controller, which applies all of them or none.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<UpdateFeaturesRequest<'_>>()?;
     if !rights.cluster(Operation::Alter) {

@@ -1,7 +1,8 @@
-//! WriteTxnMarkers (key 27), versions 1 and 2: partitions are told how transactions have ended.
+//! WriteTxnMarkers (key 27), versions 1 and 2: writes commit or abort markers to partitions.
 //!
-//! 2 says by which rules the producer's epoch rises (KIP-1228). Coordinators ask for it, and operators who end a transaction
-//! that nobody else does (`kafka-transactions.sh abort`).
+//! Version 2 adds the transaction version, which determines how the producer epoch is bumped
+//! (KIP-1228). Sent by transaction coordinators, and by operators who abort a hanging transaction
+//! (`kafka-transactions.sh abort`).
 
 use std::rc::Rc;
 
@@ -20,7 +21,7 @@ use crate::partitions::scatter;
 use crate::server::rights::Rights;
 use crate::shard::Shard;
 
-/// Writes them; each is on every replica that counts when its partition is answered for.
+/// Writes the markers. A partition succeeds once its marker is on every in-sync replica.
 pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer, Broken> {
     let body = request.decode::<WriteTxnMarkersRequest<'_>>()?;
     let may = rights.sees(Operation::Alter, ResourceType::Cluster, CLUSTER)
@@ -29,7 +30,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
         return request.answer(&refused(&body));
     }
     let response = respond(&request.shard, &body).await;
-    // Brokers ask each other by the native protocol: this is an operator.
+    // Brokers send this request over the native protocol, so the sender is an operator: audit it.
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     request.note_codes(
         topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.name, it.error_code))),
@@ -37,7 +38,7 @@ pub(super) async fn handle(request: &Request, rights: &Rights) -> Result<Answer,
     request.answer(&response)
 }
 
-/// The answer to who may not write any.
+/// Builds the response for an unauthorized sender.
 fn refused<'a>(body: &WriteTxnMarkersRequest<'a>) -> WriteTxnMarkersResponse<'a> {
     let partition = |index: &i32| WritableTxnMarkerPartitionResult {
         partition_index: *index,
@@ -57,7 +58,7 @@ fn refused<'a>(body: &WriteTxnMarkersRequest<'a>) -> WriteTxnMarkersResponse<'a>
     WriteTxnMarkersResponse { markers: body.markers.iter().map(marker).collect() }
 }
 
-/// The answer to an operator, or to another broker.
+/// Writes the markers and builds the response for an operator or another broker.
 pub(in crate::server) async fn respond<'a>(
     shard: &Rc<Shard>,
     body: &WriteTxnMarkersRequest<'a>,
@@ -83,7 +84,7 @@ pub(in crate::server) async fn respond<'a>(
     WriteTxnMarkersResponse { markers }
 }
 
-/// Writes one transaction's markers; gives a code for each partition, in order.
+/// Writes one transaction's markers and returns an error code per partition, in order.
 async fn write(shard: &Rc<Shard>, marker: &WritableTxnMarker<'_>) -> Vec<ErrorCode> {
     let image = shard.view.image();
     let places = marker.topics.iter().flat_map(|topic| {

@@ -1,4 +1,4 @@
-//! Describe configs and alter configs.
+//! Native DescribeConfigs and AlterConfigs.
 
 use metadata::acl::Operation;
 use metadata::config::Described;
@@ -25,7 +25,7 @@ pub(super) fn describe(request: &Request<'_>) -> Result<Answer, Fault> {
     }
     let image = request.shard.view.image();
     let mut described = Vec::new();
-    // The answer has one table for itself, one for each resource and one for each configuration.
+    // The response has one FlatBuffers table for itself, one per resource and one per config.
     let mut tables = 1;
     for query in body.resources() {
         let (kind, name) = numbered(query.resource());
@@ -36,7 +36,7 @@ pub(super) fn describe(request: &Request<'_>) -> Result<Answer, Fault> {
         tables += 1 + result.as_ref().map_or(0, Vec::len);
         if tables > TABLES_MAX {
             let message =
-                "one answer has no room for so many configurations: name fewer resources, or keys";
+                "too many configurations for one response: request fewer resources or keys";
             return Err(Fault::refused(ErrorCode::InvalidRequest, message));
         }
         described.push((query.resource(), result));
@@ -60,7 +60,7 @@ pub(super) fn describe(request: &Request<'_>) -> Result<Answer, Fault> {
     request.answer(|correlation, encoder| body.encode(correlation, encoder))
 }
 
-/// The configurations that were asked for by name; all if none was.
+/// Keeps the configs requested by name, or all of them if none were named.
 fn wanted(mut all: Vec<Described>, query: &QueryView<'_>) -> Vec<Described> {
     let keys: Vec<&str> = query.keys().collect();
     if !keys.is_empty() {
@@ -79,7 +79,7 @@ fn entry(config: &Described) -> Entry<'_> {
     }
 }
 
-/// Changes configurations; the answer says that they count on every shard.
+/// Alters the configs. Responds once they are in effect on every shard.
 pub(super) async fn alter(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = AlterConfigsView::read(&request.frame)?;
     let items = body.resources().map(|changes| {
@@ -111,7 +111,7 @@ fn command(changes: &ChangesView<'_>) -> AlterConfigs {
     }
 }
 
-/// The resource by Kafka's number for its kind; what has none here belongs to the cluster.
+/// Returns the resource's Kafka type and name. An unknown type is authorized as the cluster.
 fn numbered(resource: Resource<'_>) -> (i8, &str) {
     match resource {
         Resource::Topic(name) => (configs::resource::TOPIC, name),
@@ -120,12 +120,12 @@ fn numbered(resource: Resource<'_>) -> (i8, &str) {
     }
 }
 
-/// The resource as the rules know it.
+/// Converts the resource to the controller's config target.
 fn target(resource: Resource<'_>) -> ConfigTarget {
     match resource {
         Resource::Topic(name) => ConfigTarget::Topic(name.to_owned()),
         Resource::Broker(name) => ConfigTarget::Broker(name.to_owned()),
-        // A kind that only Kafka's protocol numbers has no place here.
+        // Resource types that exist only in the Kafka protocol are not supported here.
         Resource::Unknown(_, name) => ConfigTarget::Other(0, name.to_owned()),
     }
 }

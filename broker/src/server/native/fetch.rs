@@ -1,4 +1,4 @@
-//! Fetch: read record batches from partitions, waiting for them if asked.
+//! Native Fetch: reads record batches from partitions, optionally waiting for them.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::partitions::closest_replica::Source;
 use crate::partitions::read::{self, Bounds, Found, WAIT_MAX, Wanted};
 use crate::shard::metrics::Count;
 
-/// Reads, waits if need be, and answers.
+/// Reads the partitions, waits for records if necessary, and builds the response.
 pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let shard = request.shard;
     shard.metrics.add(Count::FetchRequests, 1);
@@ -45,7 +45,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let (mut found, loan): (Vec<Found>, _) = if refused.contains(&true) {
         let allowed = wanted.iter().zip(&refused).filter(|(_, refused)| !**refused);
         let allowed: Vec<Wanted> = allowed.map(|(want, _)| *want).collect();
-        // What is refused is told at once.
+        // Report authorization errors without waiting.
         let bounds = Bounds { max_wait: Duration::ZERO, ..bounds };
         let (read, loan) = read::read(shard, &allowed, bounds, client).await;
         let mut read = read.into_iter();
@@ -63,7 +63,8 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     }
     let head = match head(request, &wanted, &found) {
         Err(FrameError::TooLarge { .. }) => {
-            // One batch alone is larger than a frame: its partition cannot be read in this dialect.
+            // A single batch exceeds the frame size, so its partition cannot be read over the
+            // native protocol.
             for found in found.iter_mut().filter(|found| found.bytes > 0) {
                 *found = Found::error(ErrorCode::MessageTooLarge);
             }
@@ -116,7 +117,8 @@ fn outcome(request: &Request<'_>, want: &Wanted, found: &Found) -> Result<Outcom
     })
 }
 
-/// Who leads, for a reader that believes in another leader or epoch; -1 for all others.
+/// Returns the current leader and epoch for a consumer with stale leader information, otherwise
+/// `(-1, -1)`.
 fn leader(request: &Request<'_>, want: &Wanted, error: ErrorCode) -> (i32, i32) {
     match error {
         ErrorCode::FencedLeaderEpoch

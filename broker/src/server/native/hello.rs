@@ -1,4 +1,5 @@
-//! Hello: who calls, which version both speak, and whether this is the cluster the caller means.
+//! The native handshake (`Hello`): identifies the client, negotiates the version, and checks the
+//! cluster id.
 
 use protocol::ErrorCode;
 use protocol::native::{VERSION, hello};
@@ -6,7 +7,7 @@ use protocol::native::{VERSION, hello};
 use super::{Fault, Request, frame_bytes_max};
 use crate::partitions::answer::Answer;
 
-/// Greets a peer. Until that has succeeded it is served nothing else.
+/// Handles the handshake. No other request is served until it succeeds.
 pub(super) fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let hello = hello::Request::read(&request.frame)?;
     if request.connection.greeted.get() {
@@ -20,7 +21,7 @@ pub(super) fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         client_id = hello.client_id,
         software = hello.software_name,
         version = hello.software_version,
-        "a native client"
+        "native client connected"
     );
     let answer = hello::Answer {
         version,
@@ -39,11 +40,12 @@ pub(super) fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     Ok(answer)
 }
 
-/// The version to speak, if there is one and the peer has come to the right cluster.
+/// Returns the negotiated version, or an error if there is none or the peer expects another
+/// cluster.
 pub(super) fn check(hello: &hello::Request<'_>, cluster_id: &str) -> Result<u16, Fault> {
     let Some(version) = hello.common_version(VERSION, VERSION) else {
         let message = format!(
-            "this broker speaks version {VERSION}, the client {} to {}",
+            "this broker supports version {VERSION}, the client {} to {}",
             hello.version_min, hello.version_max
         );
         return Err(Fault::refused(ErrorCode::UnsupportedVersion, message));
@@ -57,7 +59,7 @@ pub(super) fn check(hello: &hello::Request<'_>, cluster_id: &str) -> Result<u16,
     }
 }
 
-/// A core's number, or a count of them, on the wire.
+/// Converts a shard index or count to its wire representation.
 pub(super) fn lane(number: usize) -> u16 {
     u16::try_from(number).unwrap_or(u16::MAX)
 }

@@ -1,6 +1,8 @@
-//! What another broker asks in Kafka's words: whether a producer may write to it in a transaction, to write down how
-//! transactions have ended, how far share groups have come and what their members have in flight, and where a partition ends.
-//! Clients ask so, too, who coordinates their transactions, and to end them.
+//! Kafka requests tunneled over the native protocol.
+//!
+//! Brokers use them to verify transactions, write transaction markers, access share group state and
+//! in-flight counts, and look up end offsets. Clients use them to find their transaction
+//! coordinator and to end transactions.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,7 +30,7 @@ use crate::server::kafka::{
 use crate::shard::membership;
 use crate::shard::peers::STILL_AWAITED;
 
-/// Answers with the response's body behind the head.
+/// Serves a tunneled request. The Kafka response body is the frame's payload.
 pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let call = Call::read(&request.frame)?;
     let now = request.shard.world.now();
@@ -63,7 +65,8 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
         }
         Api::WriteTxnMarkers => {
             let body: WriteTxnMarkersRequest<'_> = decode(body, version)?;
-            // Without an epoch for each transaction, a marker that its sender has given up and sent again would end the next one.
+            // Before transaction version 2, a delayed marker that its sender has already timed out
+            // and resent would end the producer's next transaction.
             if quiet > STILL_AWAITED && body.markers.iter().any(|it| it.transaction_version < 2) {
                 let message =
                     "this marker may have been delayed; send it again if it still applies";
@@ -107,13 +110,13 @@ fn answer(request: &Request<'_>, version: Version, response: &[u8]) -> Result<An
     Ok(Answer::new(bytes))
 }
 
-/// Whether somebody may call who is no broker, or has not proven yet to be one.
+/// Returns true if the call is allowed without authenticating as a broker.
 pub(super) fn is_for_clients(request: &Request<'_>) -> Result<bool, Fault> {
     let call = Call::read(&request.frame)?;
     Ok(call.api == membership::PROVE || Api::new(call.api).is_some_and(is_carried))
 }
 
-/// The caller says that it is a broker: it gets a challenge, and then has to answer that.
+/// Authenticates the peer as a broker: issues a challenge, then verifies the peer's proof.
 fn prove(request: &Request<'_>, call: Call) -> Result<Answer, Fault> {
     let connection = request.connection;
     let payload = match call.version {
@@ -127,7 +130,7 @@ fn prove(request: &Request<'_>, call: Call) -> Result<Answer, Fault> {
         membership::PROOF => {
             let key = request.shard.view.image().member_key();
             let broker = request.shard.node.broker_id;
-            // One answer for each challenge.
+            // Each challenge can be used only once.
             let asked = key.zip(connection.challenge.take());
             let is_proven = asked.is_some_and(|(key, challenge)| {
                 membership::is_proven(key, broker, &challenge, request.frame.payload())

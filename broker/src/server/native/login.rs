@@ -1,4 +1,4 @@
-//! Logging in by the native protocol: Kafka's two requests for that, as payloads of [`Kind::KafkaCall`].
+//! SASL over the native protocol: Kafka's two SASL requests as payloads of [`Kind::KafkaCall`].
 //!
 //! [`Kind::KafkaCall`]: protocol::native::Kind::KafkaCall
 
@@ -11,14 +11,14 @@ use crate::partitions::answer::Answer;
 use crate::server::connection::{Connection, Handled};
 use crate::server::login::{self, Login, Message};
 
-/// The call that a frame is, if it belongs to a login.
+/// Returns the frame's call if it is a SASL request.
 pub(super) fn call(frame: &Frame<'_>) -> Option<Call> {
     let call = (frame.kind() == Kind::KafkaCall).then(|| Call::read(frame).ok()).flatten()?;
     let is_login = matches!(Api::new(call.api), Some(Api::SaslHandshake | Api::SaslAuthenticate));
     is_login.then_some(call)
 }
 
-/// Passes it on.
+/// Passes the SASL request to the session and frames the response.
 pub(super) async fn handle(
     connection: &Connection,
     login: &Login,
@@ -28,7 +28,7 @@ pub(super) async fn handle(
     let api = Api::new(call.api);
     let version = api.and_then(|api| api.version(call.version));
     let Some((api, version)) = api.zip(version) else {
-        return Handled::Close("a login in a version that is not served");
+        return Handled::Close("unsupported SASL request version");
     };
     let message = Message { connection, api, version, body: frame.payload() };
     let reply = match login::handle(login, &message).await {

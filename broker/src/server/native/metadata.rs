@@ -1,4 +1,4 @@
-//! Metadata: the cluster, its brokers, and topics by name, by id or all of them, a page at a time.
+//! Native Metadata: the cluster, its brokers, and topics by name or id, or all topics in pages.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -18,27 +18,27 @@ use crate::server::endpoints::seen;
 use crate::server::rights::{Rights, create_allowed};
 use crate::shard::view::View;
 
-/// A page of all topics ends when it has so many.
+/// Maximum number of topics in one page.
 const PAGE_TOPICS_MAX: usize = 2_000;
-/// Or when its topics take so many bytes, by the estimate of [`bytes_of`].
+/// Maximum size of one page, as estimated by [`bytes_of`].
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// One topic of the answer.
+/// One topic of the response.
 #[derive(Clone, Copy)]
 enum Listed<'a> {
     Known(&'a Topic),
-    /// Why nothing more is known, and what it was asked for by.
+    /// The error code, and the name or id that was requested.
     Missing(ErrorCode, TopicRef<'a>),
 }
 
-/// Describes what is asked for.
+/// Describes the brokers and the requested topics.
 pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
     let shard = request.shard;
     let body = RequestView::read(&request.frame)?;
     let before = shard.view.image();
-    // The answer has one table for itself, and one for each broker and topic.
+    // The response has one FlatBuffers table for itself and one per broker and topic.
     if !body.all() && 1 + before.brokers().count() + body.topics().len() > TABLES_MAX {
-        return Err(Fault::refused(ErrorCode::InvalidRequest, "too many topics for one answer"));
+        return Err(Fault::refused(ErrorCode::InvalidRequest, "too many topics for one response"));
     }
     drop(before);
     let mut failed = Failed::new();
@@ -80,7 +80,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             host: broker.host,
             port: broker.port,
             rack: broker.rack.unwrap_or_default(),
-            // Brokers do not tell each other how many cores they have; 0 says so.
+            // Brokers do not exchange their shard counts; 0 means unknown.
             lanes: if broker.id == shard.node.broker_id { lane(shard.count()) } else { 0 },
             lane_ports: &[],
         })
@@ -116,8 +116,8 @@ fn find<'a>(image: &'a Image, rights: &Rights, topic: TopicRef<'a>, failed: &Fai
     }
 }
 
-/// Topics in the order of their names, beginning after `after`, as many as fit; and the last one's name if more
-/// follow. There is always one if there is any, so that a reader moves on.
+/// Returns a page of topics in name order, starting after `after`, and the last name if more
+/// follow. A page has at least one topic, if any remain, so that the client makes progress.
 fn page<'a>(
     image: &'a Image,
     rights: &Rights,
@@ -138,7 +138,7 @@ fn page<'a>(
     (listed, None)
 }
 
-/// What a topic takes in an answer, about.
+/// Estimates a topic's size in a response, in bytes.
 fn bytes_of(topic: &Topic, with_partitions: bool) -> usize {
     let fixed = 64 + topic.name.len();
     if !with_partitions {
@@ -158,7 +158,7 @@ impl<'a> Listed<'a> {
     }
 }
 
-/// Replicas, then in-sync replicas, of one partition after the other.
+/// Flattens the replica ids and then the ISR ids of each partition into one list.
 fn replica_ids(listed: &[Listed<'_>], with_partitions: bool) -> Vec<i32> {
     let topics = listed.iter().filter_map(|it| it.detailed(with_partitions));
     topics
@@ -168,7 +168,7 @@ fn replica_ids(listed: &[Listed<'_>], with_partitions: bool) -> Vec<i32> {
         .collect()
 }
 
-/// The partitions of one topic after the other; `ids` are theirs.
+/// Builds the partitions of all topics in order, slicing their replica lists from `ids`.
 fn partitions<'a>(
     listed: &[Listed<'_>],
     with_partitions: bool,
@@ -197,7 +197,8 @@ fn partitions<'a>(
     partitions
 }
 
-/// The topics; `partitions` are theirs, or empty.
+/// Builds the topics, slicing their partitions from `partitions`, which is empty if they were not
+/// requested.
 fn topics<'a>(
     listed: &[Listed<'a>],
     partitions: &'a [wire::Partition<'a>],

@@ -1,4 +1,4 @@
-//! List offsets and delete records: where partitions begin, end and stood.
+//! Native ListOffsets and DeleteRecords.
 
 use metadata::acl::Operation;
 use protocol::ErrorCode;
@@ -12,7 +12,7 @@ use crate::partitions::answer::Answer;
 use crate::partitions::list_offsets::{Place, Question, Sought, look_up, trim};
 use crate::partitions::scatter;
 
-/// Looks each partition's offset up.
+/// Looks up the requested offset of each partition.
 pub(super) async fn list(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = RequestView::read(&request.frame)?;
     let committed = body.read_committed();
@@ -45,7 +45,7 @@ pub(super) async fn list(request: &Request<'_>) -> Result<Answer, Fault> {
     request.answer(|correlation, encoder| body.encode(correlation, encoder))
 }
 
-/// What a timestamp stands for.
+/// Converts a timestamp or sentinel value to an offset spec.
 pub(super) fn sought(timestamp: i64) -> Result<Sought, ErrorCode> {
     match timestamp {
         LATEST => Ok(Sought::Latest),
@@ -56,7 +56,7 @@ pub(super) fn sought(timestamp: i64) -> Result<Sought, ErrorCode> {
     }
 }
 
-/// Raises the start of partitions; the answer says that it is on disk.
+/// Advances the partitions' log start offsets. Responds once they are durable.
 pub(super) async fn delete_records(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = DeleteRecordsView::read(&request.frame)?;
     let before = request.shard.view.image();
@@ -85,7 +85,7 @@ pub(super) async fn delete_records(request: &Request<'_>) -> Result<Answer, Faul
             },
         })
         .collect();
-    let named = |topic| image.topic(topic).map_or("a topic that is not there", |it| &it.name);
+    let named = |topic| image.topic(topic).map_or("an unknown topic", |it| &it.name);
     request.note(body.entries().map(|entry| named(entry.partition.topic)), &outcomes);
     let body = outcomes::Answer { kind: Kind::DeleteRecords, outcomes: &outcomes };
     request.answer(|correlation, encoder| body.encode(correlation, encoder))

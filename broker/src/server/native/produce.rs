@@ -1,6 +1,7 @@
-//! Produce: append batches, each to the partition that its entry names.
+//! Native Produce: appends each batch to the partition that its entry names.
 //!
-//! Partitions join a producer's transaction by themselves, as by the newest versions of Kafka's Produce (KIP-890).
+//! Partitions are added to the producer's transaction implicitly, as in the newest versions of
+//! Kafka's Produce (KIP-890).
 
 use std::rc::Rc;
 
@@ -18,13 +19,13 @@ use crate::server::pending::{AppendReply, Pending};
 use crate::shard::Shard;
 use crate::shard::metrics::{Count, Stage};
 
-/// Refusals that are explained; the others of a request have their error number alone.
+/// Maximum number of error messages in a response; further errors carry only their code.
 const PROBLEMS_MAX: usize = 1_000;
 
-/// By the rules of this version of Kafka's Produce partitions join transactions.
+/// The Kafka Produce version whose transaction rules apply.
 const JOINS_AS: i16 = 13;
 
-/// Fixes the order of the request's batches; the answer waits for the disk.
+/// Assigns offsets to the request's batches. The response is sent once they are durable.
 pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     let shard = request.shard;
     shard.metrics.add(Count::ProduceRequests, 1);
@@ -70,7 +71,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     ))
 }
 
-/// What is wrong with each entry, as far as the transaction of `id` is concerned.
+/// Verifies each entry against the transaction of `id` and returns its error, if any.
 async fn join(request: &Request<'_>, body: &RequestView<'_>, id: &str) -> Vec<Option<ErrorCode>> {
     if !request.rights.may(Operation::Write, ResourceType::TransactionalId, id) {
         return vec![Some(ErrorCode::TransactionalIdAuthorizationFailed); body.len()];
@@ -84,11 +85,11 @@ async fn join(request: &Request<'_>, body: &RequestView<'_>, id: &str) -> Vec<Op
     join_all(request.shard, (id, JOINS_AS), partitions).await
 }
 
-/// What is needed to answer once the outcomes are final.
+/// The data needed to build the response once the results are final.
 struct Reply {
     shard: Rc<Shard>,
     correlation: u64,
-    /// Where each batch should go; outcomes follow in the same order.
+    /// The partition of each batch, in the same order as the results.
     partitions: Vec<TopicPartition>,
 }
 

@@ -1,19 +1,19 @@
-//! Init producer: an idempotent producer asks who it is (KIP-98).
+//! Native InitProducer: assigns an id to an idempotent producer (KIP-98).
 //!
-//! Every call brings a new id and epoch 0, also when the producer names the id it had: what it sent before belongs
-//! to the old one.
+//! Every request gets a new id with epoch 0, even if it carries the previous id; earlier batches
+//! stay with the old id.
 
 use metadata::acl::ResourceType;
 use protocol::ErrorCode;
-use protocol::native::producer::{Answer as Body, Request as Wanted};
+use protocol::native::producer::{Answer as Body, Request as InitRequest};
 
 use super::{Fault, Request};
 use crate::partitions::answer::Answer;
 use crate::server::rights::refusal;
 
-/// Gives the producer an id that nobody has had.
+/// Assigns a producer id that has never been used.
 pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
-    let command = Wanted::read(&request.frame)?;
+    let command = InitRequest::read(&request.frame)?;
     match command.transactional_id {
         None => {}
         Some("") => {
@@ -21,7 +21,7 @@ pub(super) async fn handle(request: &Request<'_>) -> Result<Answer, Fault> {
             return Err(Fault::refused(ErrorCode::InvalidRequest, message));
         }
         Some(_) => {
-            let message = "with a transactional id, ask by a call of InitProducerId";
+            let message = "with a transactional id, send a tunneled InitProducerId request instead";
             return Err(Fault::refused(ErrorCode::UnsupportedVersion, message));
         }
     }

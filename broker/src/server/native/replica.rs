@@ -1,4 +1,4 @@
-//! Replica fetch: another broker copies partitions that are led here.
+//! Native ReplicaFetch: a follower replicates the partitions that this broker leads.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,14 +16,15 @@ use crate::server::pending::{Later, Pending};
 use crate::shard::Shard;
 use crate::shard::metrics::Stage;
 
-/// Takes in where the follower stands; the answer waits for news. Whoever only tells gets none.
+/// Records the follower's positions and long-polls for data. A progress-only request gets no
+/// response.
 pub(super) fn handle(request: &Request<'_>) -> Result<Handled, Fault> {
     let shard = request.shard;
     let body = RequestView::read(&request.frame)?;
     let broker = BrokerId::new(body.broker())
-        .ok_or_else(|| Fault::refused(ErrorCode::InvalidRequest, "a broker without a number"))?;
+        .ok_or_else(|| Fault::refused(ErrorCode::InvalidRequest, "the broker id is invalid"))?;
     if let Err(reason) = request.connection.nodes.check(Node::Broker(broker.get())) {
-        tracing::warn!(peer = %request.connection.peer, reason, "a member speaks as another");
+        tracing::warn!(peer = %request.connection.peer, reason, "a peer claimed a broker id that its certificate does not permit");
         request.connection.client.leave();
         return Err(Fault::refused(ErrorCode::ClusterAuthorizationFailed, reason));
     }

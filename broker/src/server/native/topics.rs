@@ -1,4 +1,4 @@
-//! Create topics, delete topics, create partitions: one outcome for each item of the request.
+//! Native CreateTopics, DeleteTopics and CreatePartitions, each with one result per request item.
 
 use metadata::acl::{CLUSTER, Operation, ResourceType};
 use metadata::control::{AddPartitions, DeleteTopic, Mode, NewTopic, Refusal};
@@ -15,7 +15,7 @@ use crate::partitions::answer::Answer;
 use crate::server::account::mutations::{Enforcement, Mutation, apply_within_quota};
 use crate::server::rights::refusal;
 
-/// Creates topics; the answer says that they are there on every shard.
+/// Creates topics. Responds once they are visible on every shard.
 pub(super) async fn create(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = CreateTopicsView::read(&request.frame)?;
     let rights = &request.rights;
@@ -29,7 +29,7 @@ pub(super) async fn create(request: &Request<'_>) -> Result<Answer, Fault> {
     });
     let create = async |commands| topics::create(request.shard, commands, mode).await;
     let results = within_quota(request, mode, items, create).await;
-    // A topic that was only checked has no id yet.
+    // A dry run creates no topic, so there is no id.
     let id = |id: TopicId| (!body.dry_run()).then_some(id);
     let outcomes = results.iter().map(|result| match result {
         Ok(created) => Outcome { topic: id(created.id), ..Outcome::DONE },
@@ -50,7 +50,7 @@ fn new_topic(topic: &NewTopicView<'_>) -> NewTopic {
     }
 }
 
-/// Deletes topics; the answer says that they are gone on every shard.
+/// Deletes topics. Responds once they are removed from every shard.
 pub(super) async fn delete(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = DeleteTopicsView::read(&request.frame)?;
     let (rights, image) = (&request.rights, request.shard.view.image());
@@ -81,7 +81,7 @@ pub(super) async fn delete(request: &Request<'_>) -> Result<Answer, Fault> {
     answer(request, Mode::Apply, names, &outcomes.collect::<Vec<_>>())
 }
 
-/// Gives topics more partitions; the answer says that they are there on every shard.
+/// Adds partitions to topics. Responds once they are visible on every shard.
 pub(super) async fn grow(request: &Request<'_>) -> Result<Answer, Fault> {
     let body = CreatePartitionsView::read(&request.frame)?;
     let command = |(topic, count): (&str, i32)| AddPartitions {
@@ -115,7 +115,7 @@ pub(super) fn mode(dry_run: bool) -> Mode {
     if dry_run { Mode::Validate } else { Mode::Apply }
 }
 
-/// An item that is done, or not.
+/// Converts one item's result to its wire form.
 pub(super) fn outcome(result: &Result<(), Refusal>) -> Outcome<'_> {
     match result {
         Ok(()) => Outcome::DONE,
@@ -127,7 +127,7 @@ fn refused(refusal: &Refusal) -> Outcome<'_> {
     Outcome { error: refusal.code, message: brief(&refusal.message), ..Outcome::DONE }
 }
 
-/// The outcomes of an administrative request, in the order of its items, which have these names.
+/// Audits and encodes the results of an admin request. `names` and `outcomes` are in request order.
 pub(super) fn answer<'n>(
     request: &Request<'_>,
     mode: Mode,

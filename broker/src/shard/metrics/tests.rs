@@ -40,6 +40,6 @@ fn a_stage_is_a_histogram_that_prometheus_can_add_up() {
     let text_of = |nanos: u64| (nanos as f64 / 1e9).to_string();
     assert!(
         BUCKETS.iter().all(|(nanos, text)| text_of(*nanos) == *text),
-        "a label is not its bound"
+        "a bucket label does not match its bound"
     );
 }

@@ -1,4 +1,4 @@
-//! Settings at start are checked, and what the broker is stands among them.
+//! Tests for validating the startup settings and reporting the broker's own properties.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn addr(port: u16) -> std::net::SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// A broker with these settings in its configuration file.
+/// Builds a broker configuration with these Kafka settings.
 fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
     let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     BrokerConfig {
@@ -69,7 +69,7 @@ fn facts_about_the_broker_are_settings_too() {
         assert_eq!(config.kafka_settings[name], value, "{name}");
     }
     let default = "socket.request.max.bytes";
-    assert!(!config.kafka_settings.contains_key(default), "{default} was not chosen by anybody");
+    assert!(!config.kafka_settings.contains_key(default), "{default} was left at its default");
 }
 
 #[test]
@@ -84,7 +84,8 @@ fn kafkas_names_for_limits_count() {
     let limits = &config.limits;
     let read = (limits.fetch_max_bytes, limits.request_max_bytes, limits.idle_ms);
     assert_eq!(read, (2048, 4096, u64::MAX));
-    // It can be changed while the broker runs, so it is looked up where it is needed.
+    // `max.connections` is dynamic, so it is read where it is used instead of being copied to
+    // `Limits`.
     assert_eq!(completed(config).kafka_settings["max.connections"], "7");
 }
 

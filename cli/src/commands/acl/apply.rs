@@ -1,4 +1,5 @@
-//! `corelog acl apply`: rules as a file, and the cluster made to have just these.
+//! `corelog acl apply`: the TOML file format for ACLs, and making a cluster's ACLs match such a
+//! file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -17,26 +18,26 @@ use crate::support::error::CliError;
 use crate::support::print::say;
 use crate::support::settings::in_one_line;
 
-/// Rules that travel in one request.
+/// Maximum number of ACLs per request.
 const AT_ONCE: usize = 1_000;
 
-/// `acl apply`.
+/// Arguments of `corelog acl apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
-    /// The rules, in TOML.
+    /// TOML file with the desired ACLs.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
-    /// Remove no rule that the file does not have.
+    /// Keep existing ACLs that are not in the file.
     #[arg(long)]
     keep: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
 
-/// A file of rules.
+/// The contents of an ACL file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -44,7 +45,7 @@ struct File {
     rule: Vec<Rule>,
 }
 
-/// Some rules that have all but the user and the operation in common.
+/// One `[[rule]]` table: a set of ACLs that differ only in principal and operation.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct Rule {
@@ -88,7 +89,7 @@ impl Rule {
     }
 }
 
-/// The rules of a file's text.
+/// Parses the text of an ACL file into individual ACLs.
 fn parse(text: &str) -> Result<BTreeSet<Acl>, String> {
     let file: File = toml::from_str(text).map_err(|error| in_one_line(&error, text))?;
     let mut acls = BTreeSet::new();
@@ -99,12 +100,12 @@ fn parse(text: &str) -> Result<BTreeSet<Acl>, String> {
     Ok(acls)
 }
 
-/// All of a rule but its operation: resource, name, pattern; permission, principal, host.
+/// An ACL without its operation: resource type, name, pattern type, permission, principal and host.
 type Head<'a> = (ResourceType, &'a str, Pattern, Permission, &'a str, &'a str);
 
-/// A file that has these rules.
+/// Serializes `acls` in the ACL file format.
 pub(super) fn to_toml(acls: &[Acl]) -> Result<String, CliError> {
-    // Rules that differ in the operation alone stand together.
+    // Merge ACLs that differ only in their operation into one `[[rule]]`.
     let mut grouped: BTreeMap<Head<'_>, Vec<String>> = BTreeMap::new();
     for Acl { resource, pattern, name, entry } in acls {
         let key =
@@ -118,7 +119,7 @@ pub(super) fn to_toml(acls: &[Acl]) -> Result<String, CliError> {
             |which| if permission == which { vec![principal.to_owned()] } else { Vec::new() };
         if matches!(resource, ResourceType::DelegationToken | ResourceType::User) {
             return Err(CliError::Usage(format!(
-                "rules about a {resource} have no place in a file"
+                "ACLs on a {resource} cannot be represented in an ACL file"
             )));
         }
         file.rule.push(Rule {
@@ -136,7 +137,8 @@ pub(super) fn to_toml(acls: &[Acl]) -> Result<String, CliError> {
     toml::to_string(&file).map_err(|error| CliError::Unfinished(error.to_string()))
 }
 
-/// Shows the plan and carries it out. What is new counts before anything is removed, so nobody is shut out in between.
+/// Prints the changes and applies them. New ACLs are created before old ones are deleted, so no
+/// client loses access in between.
 pub(super) async fn run(
     admin: &Admin,
     args: &ApplyArgs,
@@ -169,7 +171,7 @@ pub(super) async fn run(
     say(out, &format!("added {added}, removed {removed}"))
 }
 
-/// The filter that only this rule fits.
+/// Returns a filter that matches only `acl`.
 fn exactly(acl: Acl) -> AclFilter {
     let Acl { resource, pattern, name, entry } = acl;
     let Entry { principal, host, operation, permission } = entry;
@@ -204,9 +206,9 @@ host = "10.0.0.7"
 
     #[test]
     fn a_file_survives_being_written() {
-        let acls = parse(RULES).expect("sound rules");
+        let acls = parse(RULES).expect("valid ACLs");
         assert_eq!(acls.len(), 5);
-        let text = to_toml(&acls.iter().cloned().collect::<Vec<_>>()).expect("all have a place");
+        let text = to_toml(&acls.iter().cloned().collect::<Vec<_>>()).expect("all ACLs are representable");
         assert_eq!(parse(&text), Ok(acls), "{text}");
     }
 

@@ -1,4 +1,4 @@
-//! `corelog acl explain`: whether somebody may do something, and why.
+//! `corelog acl explain`: shows whether a principal may perform an operation, and why.
 
 use std::io::Write;
 
@@ -14,19 +14,19 @@ use crate::support::args::ClusterArgs;
 use crate::support::error::CliError;
 use crate::support::print::say;
 
-/// `acl explain`.
+/// Arguments of `corelog acl explain`.
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
-    /// Who: a name, or a whole principal such as User:alice.
+    /// User name, or a full principal such as User:alice.
     #[arg(value_name = "USER")]
     who: String,
-    /// What: read, write, create ...
+    /// Operation: read, write, create, ...
     #[arg(value_name = "OPERATION", value_parser = operation)]
     operation: Operation,
-    /// Where: topic:NAME, group:NAME, transactional-id:ID or cluster.
+    /// Resource: topic:NAME, group:NAME, transactional-id:ID or cluster.
     #[arg(value_name = "RESOURCE", value_parser = resource)]
     resource: (ResourceType, String),
-    /// The address they connect from [default: one that no rule names].
+    /// Client IP address [default: an address that no ACL names].
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
     #[command(flatten)]
@@ -41,10 +41,10 @@ fn resource(text: &str) -> Result<(ResourceType, String), String> {
         let kind = ResourceType::ALL.iter().find(|one| one.word() == kind)?;
         (!name.is_empty() && *kind != ResourceType::Cluster).then(|| (*kind, name.to_owned()))
     });
-    found.ok_or_else(|| "write topic:NAME, group:NAME, transactional-id:ID or cluster".to_owned())
+    found.ok_or_else(|| "expected topic:NAME, group:NAME, transactional-id:ID or cluster".to_owned())
 }
 
-/// Asks for all rules, and decides as a broker does.
+/// Fetches all ACLs and evaluates them with the same logic as the broker.
 pub(super) async fn run(
     admin: &Admin,
     args: &ExplainArgs,
@@ -58,7 +58,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// What the rules say, a line each: the verdict, why, and what would change it.
+/// Returns three lines: the decision, the reason, and the command that would change the decision.
 fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
     let principal = principal(&args.who);
     let host = args.host.as_deref().unwrap_or("");
@@ -85,7 +85,7 @@ fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
     } else {
         format!("{resource} {name}")
     };
-    // Whoever may create or delete on the cluster may do so with every topic.
+    // CREATE or DELETE on the cluster grants that operation on every topic.
     let is_of_all = *resource == ResourceType::Topic
         && matches!(operation, Operation::Create | Operation::Delete);
     let (verdict, resource) = match acls.decide(subject, operation, ResourceType::Cluster, CLUSTER)
@@ -95,25 +95,25 @@ fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
     };
     let may = |may: &str| format!("{principal} {may} {operation} on {place}");
     let add = || format!("to allow it: {}", command("add", &rule));
-    let super_users = "unless the brokers' configuration names them in super-users";
+    let super_users = "unless listed in super-users in the broker configuration";
     let mut lines = match verdict {
         Verdict::Allowed(found) => {
             let rule = found.to_acl(*resource);
-            let undo = format!("to end that: {}", command("remove", &rule));
+            let undo = format!("to revoke it: {}", command("remove", &rule));
             vec![may("may"), format!("because: {rule}"), undo]
         }
         Verdict::Denied(found) => {
             let rule = found.to_acl(*resource);
-            let undo = format!("it stays so until that is gone: {}", command("remove", &rule));
+            let undo = format!("to remove the deny ACL: {}", command("remove", &rule));
             vec![may("may not"), format!("because: {rule}"), undo]
         }
         Verdict::NoneFits => {
-            let why = format!("because: no rule about {place} allows it");
+            let why = format!("because: no ACL on {place} allows it");
             vec![may("may not"), why, add()]
         }
         Verdict::NoRule => {
             let why = format!(
-                "because: no rule is about {place}, and then only allow-everyone-if-no-acl-found would help"
+                "because: no ACL exists for {place}, so access is denied unless allow-everyone-if-no-acl-found is set"
             );
             vec![may("may not"), why, add()]
         }
@@ -125,7 +125,7 @@ fn explain(acls: &Acls, args: &ExplainArgs) -> Result<Vec<String>, CliError> {
     Ok(lines)
 }
 
-/// The command that adds or removes exactly this rule.
+/// Returns the shell command that adds or removes exactly `acl`.
 fn command(what: &str, acl: &Acl) -> String {
     let Acl { resource, pattern, name, entry } = acl;
     let quoted = |text: &str| {
@@ -181,7 +181,7 @@ mod tests {
             host: None,
             cluster: ClusterArgs::default(),
         };
-        explain(&acls, &args).expect("it makes sense").join("\n")
+        explain(&acls, &args).expect("valid operation").join("\n")
     }
 
     #[test]
@@ -192,18 +192,18 @@ mod tests {
             told(&[alice], "alice"),
             "User:alice may write on topic orders\n\
              because: allow User:alice write on topic orders\n\
-             to end that: corelog acl remove --allow User:alice --operation write --topic orders"
+             to revoke it: corelog acl remove --allow User:alice --operation write --topic orders"
         );
         assert_eq!(
             told(&[alice, nobody], "alice"),
-            "User:alice may not write on topic orders, unless the brokers' configuration names them in super-users\n\
+            "User:alice may not write on topic orders, unless listed in super-users in the broker configuration\n\
              because: deny User:* write on topics that begin with ord\n\
-             it stays so until that is gone: corelog acl remove --deny 'User:*' --operation write --topic ord --prefixed"
+             to remove the deny ACL: corelog acl remove --deny 'User:*' --operation write --topic ord --prefixed"
         );
         let bob = told(&[alice], "bob");
-        assert!(bob.contains("no rule about topic orders allows it"), "{bob}");
+        assert!(bob.contains("no ACL on topic orders allows it"), "{bob}");
         assert!(bob.ends_with("corelog acl add --allow User:bob --operation write --topic orders"));
-        assert!(told(&[], "bob").contains("no rule is about topic orders"));
+        assert!(told(&[], "bob").contains("no ACL exists for topic orders"));
     }
 
     #[test]
@@ -227,7 +227,7 @@ mod tests {
                 host: None,
                 cluster: ClusterArgs::default(),
             };
-            let lines = explain(&acls, &args).expect("it makes sense");
+            let lines = explain(&acls, &args).expect("valid operation");
             assert_eq!(
                 lines[0] == format!("User:alice may {operation} on topic orders"),
                 may,

@@ -1,4 +1,4 @@
-//! The level of the cluster's formats: shown, and raised after an upgrade.
+//! Shows the cluster's format level and raises it after an upgrade (`corelog cluster finalize`).
 
 use std::fmt;
 use std::io::Write;
@@ -9,19 +9,19 @@ use protocol::formats::LEVELS;
 use crate::support::error::CliError;
 use crate::support::print::say;
 
-/// What can be said of a cluster's formats.
+/// The cluster's format level and whether it can be raised.
 pub(super) enum View {
-    /// The broker that was asked is of a release without levels.
+    /// The queried broker runs a release that predates format levels.
     Unknown,
-    /// The newest that it knows are in use.
+    /// The cluster already uses the highest level that the broker supports.
     Newest(Formats),
-    /// Later ones can be allowed now.
+    /// A higher level can be finalized now.
     Possible(Formats),
-    /// They cannot yet, and why.
+    /// A higher level cannot be finalized yet, for the given reason.
     Hindered(Formats, String),
 }
 
-/// Asks for the level, and whether it can rise.
+/// Queries the current format level and checks whether it can be raised.
 pub(super) async fn look(admin: &Admin) -> Result<View, CliError> {
     let Some(formats) = admin.formats().await? else { return Ok(View::Unknown) };
     if formats.level >= formats.known {
@@ -30,7 +30,7 @@ pub(super) async fn look(admin: &Admin) -> Result<View, CliError> {
     Ok(match admin.formats_hindered(formats.known).await {
         Ok(None) => View::Possible(formats),
         Ok(Some(reason)) => View::Hindered(formats, reason),
-        // Who may only look is not told.
+        // A principal with only DESCRIBE permission is not authorized to run the check.
         Err(ClientError::Refused { code, .. }) => View::Hindered(formats, code.to_string()),
         Err(error) => return Err(error.into()),
     })
@@ -39,7 +39,7 @@ pub(super) async fn look(admin: &Admin) -> Result<View, CliError> {
 impl fmt::Display for View {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown => write!(out, "formats: of a release without levels"),
+            Self::Unknown => write!(out, "formats: unknown (the broker's release has no format levels)"),
             Self::Newest(it) => write!(out, "formats: level {}", it.level),
             Self::Possible(it) => write!(
                 out,
@@ -47,7 +47,7 @@ impl fmt::Display for View {
                 it.level, it.known
             ),
             Self::Hindered(it, reason) => {
-                write!(out, "formats: level {}, {} not yet: {reason}", it.level, it.known)
+                write!(out, "formats: level {}, {} blocked: {reason}", it.level, it.known)
             }
         }
     }
@@ -67,7 +67,7 @@ impl View {
     }
 }
 
-/// Says what the newest level allows, and has the cluster use it.
+/// Prints what the highest supported level enables, then finalizes it unless `dry_run` is set.
 pub(super) async fn finalize(
     admin: &Admin,
     dry_run: bool,
@@ -76,7 +76,7 @@ pub(super) async fn finalize(
     let view = look(admin).await?;
     let formats = match view {
         View::Unknown => {
-            let why = "the broker that answers is of a release without levels: upgrade it first";
+            let why = "the broker runs a release without format levels; upgrade it first";
             return Err(CliError::Unfinished(why.to_owned()));
         }
         View::Newest(_) => return say(out, &view.to_string()),
@@ -92,7 +92,7 @@ pub(super) async fn finalize(
         }
     }
     let warning = format!(
-        "there is no way back: releases that know only level {} refuse the directories of this cluster then",
+        "this cannot be undone: releases that support only level {} will reject this cluster's data directories",
         formats.level
     );
     say(out, &warning)?;

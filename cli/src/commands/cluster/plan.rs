@@ -1,4 +1,5 @@
-//! Which replicas to move so that brokers carry alike: pure, so that a plan can be shown before anything moves.
+//! Computes the replica moves that balance the brokers. Performs no I/O, so a plan can be shown
+//! before it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +8,16 @@ use client::{Broker, Place};
 #[cfg(test)]
 mod tests;
 
-/// A partition and who holds it.
+/// A partition with its replica assignment and size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Held {
     pub(super) place: Place,
-    /// The preferred leader first.
+    /// Broker ids, with the preferred leader first.
     pub(super) replicas: Vec<i32>,
     pub(super) bytes: u64,
 }
 
-/// A partition that is to be held by others.
+/// A planned change to one partition's replica assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) held: Held,
@@ -24,14 +25,14 @@ pub(super) struct Move {
 }
 
 impl Move {
-    /// Bytes that new replicas copy.
+    /// Returns the total number of bytes that the new replicas must copy.
     pub(super) fn copied_bytes(&self) -> u64 {
         let new = self.to.iter().filter(|broker| !self.held.replicas.contains(broker)).count();
         self.held.bytes * new as u64
     }
 }
 
-/// What a broker carries while the plan is made.
+/// The load of one broker during planning.
 #[derive(Debug, Default, Clone, Copy)]
 struct Load {
     replicas: usize,
@@ -44,11 +45,12 @@ struct Planner<'a> {
     target: Vec<Held>,
 }
 
-/// The moves after which no broker in `draining` holds anything, every partition has `factor` replicas if that is given, and
-/// the other brokers hold as many replicas as each other, give or take one. Replicas stay in different racks where they can.
+/// Returns the moves that empty the brokers in `draining`, give every partition `factor` replicas
+/// (if set), and even out the replica counts of the other brokers to within one. Replicas are kept
+/// in different racks where possible.
 ///
 /// # Errors
-/// There are too few brokers.
+/// Fails if `factor` is 0 or too few brokers remain to hold the replicas.
 pub(super) fn plan(
     partitions: &[Held],
     brokers: &[Broker],
@@ -79,7 +81,7 @@ pub(super) fn plan(
 }
 
 impl Planner<'_> {
-    /// Counts a replica; brokers that are going or gone do not matter.
+    /// Adds a replica to the load of `broker`. Draining and offline brokers are not tracked.
     fn add(&mut self, broker: i32, bytes: u64) {
         if let Some(load) = self.loads.get_mut(&broker) {
             load.replicas += 1;
@@ -94,14 +96,16 @@ impl Planner<'_> {
         }
     }
 
-    /// How many replicas, without the one in `slot`, stand in the rack of `broker`.
+    /// Counts the partition's replicas in the same rack as `broker`, excluding the replica at index
+    /// `slot`.
     fn neighbours(&self, held: &Held, slot: usize, broker: i32) -> usize {
         let Some(Some(rack)) = self.racks.get(&broker) else { return 0 };
         let others = held.replicas.iter().enumerate().filter(|(at, _)| *at != slot);
         others.filter(|(_, other)| self.racks.get(other) == Some(&Some(rack))).count()
     }
 
-    /// Puts another broker in the place of a replica: its share of leaderships goes with it.
+    /// Moves the replica at index `slot` to broker `to`. The index is kept, so preferred leadership
+    /// moves too.
     fn replace(&mut self, partition: usize, slot: usize, to: i32) {
         let bytes = self.target[partition].bytes;
         let from = std::mem::replace(&mut self.target[partition].replicas[slot], to);
@@ -109,16 +113,17 @@ impl Planner<'_> {
         self.add(to, bytes);
     }
 
-    /// Gives every partition this many replicas.
+    /// Adds or removes replicas until every partition has `factor` of them.
     fn resize(&mut self, factor: usize, draining: &BTreeSet<i32>) -> Result<(), String> {
         let most = self.loads.len();
         if factor == 0 || factor > most {
-            return Err(format!("{factor} replicas: there are {most} brokers to hold them"));
+            return Err(format!("replication factor {factor} must be between 1 and the number of available brokers ({most})"));
         }
         for at in 0..self.target.len() {
             while self.target[at].replicas.len() > factor {
                 let held = &self.target[at];
-                // What is to be emptied goes first, then what the fullest broker has. Who leads stays.
+                // Remove replicas on draining brokers first, then those on the most loaded broker.
+                // Keep the preferred leader unless its broker is draining.
                 let may_go = held.replicas.iter().enumerate();
                 let may_go = may_go.filter(|(slot, id)| *slot > 0 || draining.contains(id));
                 let least_wanted = may_go.max_by_key(|(_, id)| {
@@ -159,7 +164,7 @@ impl Planner<'_> {
                 let Some((&to, _)) = least else {
                     let ((topic, index), count) = (&held.place, held.replicas.len());
                     return Err(format!(
-                        "partition {index} of topic {topic:?} has {count} replicas, and too few brokers stay to hold them"
+                        "partition {index} of topic {topic:?} has {count} replicas, but too few brokers remain to hold them"
                     ));
                 };
                 self.replace(partition, slot, to);
@@ -168,15 +173,15 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Moves one replica after the other from brokers that have more to those that have fewer.
+    /// Moves replicas one at a time from brokers with more replicas to brokers with fewer.
     fn level(&mut self) {
         while let Some((at, slot, to)) = self.next_move() {
             self.replace(at, slot, to);
         }
     }
 
-    /// A partition, the place among its replicas, and who takes it: between the two brokers that are furthest apart and
-    /// have a replica that can go.
+    /// Picks the next move as (partition index, replica index, destination broker), between the two
+    /// brokers with the largest difference in replica count for which a replica can move.
     fn next_move(&self) -> Option<(usize, usize, i32)> {
         let mut brokers: Vec<(Load, i32)> =
             self.loads.iter().map(|(id, load)| (*load, *id)).collect();
@@ -184,7 +189,7 @@ impl Planner<'_> {
         for (most, from) in brokers.iter().rev() {
             for (fewest, to) in brokers.iter().take_while(|(it, _)| it.replicas + 1 < most.replicas)
             {
-                // The one that brings the two closest in bytes as well.
+                // Prefer the replica that best evens out the two brokers' sizes in bytes.
                 let wanted = most.bytes.saturating_sub(fewest.bytes) / 2;
                 let fitting = self.target.iter().enumerate().filter_map(|(at, held)| {
                     let slot = held.replicas.iter().position(|broker| broker == from)?;

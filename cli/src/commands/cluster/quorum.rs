@@ -1,4 +1,4 @@
-//! Coordinators that join and leave the quorum.
+//! Adds coordinators to the Raft quorum and removes them.
 
 use std::io::Write;
 use std::time::Duration;
@@ -8,11 +8,12 @@ use client::{Admin, Cluster, QuorumMember};
 use crate::support::error::CliError;
 use crate::support::print::say;
 
-/// How long a coordinator may take to get the whole metadata.
+/// How long to wait for a quorum change, including a new coordinator's replication of the metadata
+/// log.
 const PATIENCE: Duration = Duration::from_secs(120);
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// A coordinator by its number, and where it is reached.
+/// The id and address of a coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Member {
     id: i32,
@@ -20,17 +21,17 @@ pub(crate) struct Member {
     port: u16,
 }
 
-/// Reads `2@host:port`.
+/// Parses `ID@HOST:PORT`.
 pub(crate) fn member(text: &str) -> Result<Member, String> {
     let wrong =
-        || format!("{text:?} is not a coordinator; write for example 2@c2.example.com:9292");
+        || format!("{text:?} is not a coordinator; expected ID@HOST:PORT, such as 2@c2.example.com:9292");
     let (id, address) = text.split_once('@').ok_or_else(wrong)?;
     let id = id.parse().ok().filter(|id| *id > 0).ok_or_else(wrong)?;
     let (host, port) = broker::config::parse_advertised(address).map_err(|_wrong| wrong())?;
     Ok(Member { id, host, port })
 }
 
-/// Has it join, and waits until it votes.
+/// Adds the coordinator to the quorum and waits until it is a voter.
 pub(crate) async fn add(
     cluster: &Cluster,
     member: &Member,
@@ -41,14 +42,14 @@ pub(crate) async fn add(
     let votes = |quorum: &[QuorumMember]| quorum.iter().any(|it| it.id == member.id && it.votes);
     if !until(cluster, &admin, votes).await? {
         return Err(CliError::Unfinished(format!(
-            "coordinator {} does not vote yet: does it run at {}:{}?",
+            "coordinator {} is not a voter yet; check that it is running at {}:{}",
             member.id, member.host, member.port
         )));
     }
-    say(out, &format!("coordinator {} votes", member.id))
+    say(out, &format!("coordinator {} is now a voter", member.id))
 }
 
-/// Has it leave, and waits until it has.
+/// Removes the coordinator from the quorum and waits until it has left.
 pub(crate) async fn remove(
     cluster: &Cluster,
     id: i32,
@@ -62,7 +63,7 @@ pub(crate) async fn remove(
     say(out, &format!("coordinator {id} has left"))
 }
 
-/// Whether the quorum became as it is wanted in time.
+/// Polls the quorum until `condition` holds. Returns `false` on timeout.
 async fn until(
     cluster: &Cluster,
     admin: &Admin,
@@ -71,7 +72,7 @@ async fn until(
     let world = cluster.world();
     let deadline = world.now() + PATIENCE;
     loop {
-        // Another controller may just take over.
+        // Retry on errors: a controller failover may be in progress.
         match admin.describe_quorum().await {
             Ok(quorum) if wanted(&quorum) => return Ok(true),
             Ok(_) | Err(_) if world.now() < deadline => world.sleep(ASK_AGAIN).await,

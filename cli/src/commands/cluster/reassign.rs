@@ -1,4 +1,4 @@
-//! `corelog cluster reassign`: has replicas move, and waits until they are where they belong.
+//! `corelog cluster reassign`: starts a partition reassignment and waits for it to complete.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,9 +13,10 @@ use crate::support::print::say;
 use crate::support::progress::Progress;
 use crate::support::size::human_bytes;
 
-/// How often moves that are under way are looked at.
+/// How often the progress of the reassignment is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// So often a partition may be found elsewhere although nothing moves any more.
+/// How many polls may find partitions off target, with no reassignment in progress, before the
+/// command fails.
 const IDLE_LOOKS: u32 = 10;
 
 pub(super) async fn reassign(
@@ -48,15 +49,15 @@ pub(super) async fn reassign(
             let throttled = Throttled::by(&moves, &held(&admin).await?);
             throttled.hold(&admin, rate.0).await?;
             let limit = human_bytes(rate.0);
-            let how = "if this is interrupted, 'corelog cluster unthrottle' lifts that";
-            say(out, &format!("copies are held to {limit}/s; {how}"))?;
+            let how = "if this is interrupted, 'corelog cluster unthrottle' removes the throttle";
+            say(out, &format!("replication is throttled to {limit}/s; {how}"))?;
             Some(throttled)
         }
         None => None,
     };
     admin.reassign(&moves).await?;
     if args.no_wait {
-        return say(out, "the moves have begun");
+        return say(out, "reassignment started");
     }
     let progress = Progress::steps("moved", moves.len() as u64);
     let mut idle_looks = 0;
@@ -64,7 +65,7 @@ pub(super) async fn reassign(
         let left = admin.moving().await?.len();
         progress.at(moves.len().saturating_sub(left) as u64);
         if left == 0 {
-            // Whoever is asked may not have heard of the moves yet.
+            // The queried broker's metadata may not include the reassignment yet.
             let astray = astray(&admin, &moves).await?;
             if astray == 0 || idle_looks == IDLE_LOOKS {
                 break astray;
@@ -86,7 +87,7 @@ pub(super) async fn reassign(
     say(out, &format!("{} partitions have moved", moves.len()))
 }
 
-/// How many partitions do not have the replicas that they were to get.
+/// Counts the partitions whose replicas differ from their target assignment.
 async fn astray(admin: &Admin, moves: &[(Place, Option<Vec<i32>>)]) -> Result<usize, ClientError> {
     let mut wanted: BTreeMap<&str, BTreeMap<i32, &[i32]>> = BTreeMap::new();
     for ((topic, partition), to) in moves {
@@ -98,7 +99,7 @@ async fn astray(admin: &Admin, moves: &[(Place, Option<Vec<i32>>)]) -> Result<us
     for (topic, wanted) in wanted {
         let view = match admin.describe_topic(topic).await {
             Ok(view) => view,
-            // Deleted while it moved.
+            // The topic was deleted during the reassignment.
             Err(ClientError::NoSuchTopic(_)) => continue,
             Err(error) => return Err(error),
         };

@@ -1,4 +1,4 @@
-//! Holds copies to a rate while replicas move, with Kafka's settings for that (KIP-73).
+//! Throttles replication during a reassignment, using Kafka's throttle settings (KIP-73).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +11,16 @@ const RATES: [&str; 2] =
 const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-/// Topics and brokers that are held to a rate.
+/// The topics and brokers that a replication throttle covers.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Throttled {
-    /// For each topic the replicas that send, and those that receive.
+    /// Per topic, the throttled leader and follower replicas, each as `partition:broker`.
     topics: BTreeMap<String, [BTreeSet<String>; 2]>,
     brokers: BTreeSet<i32>,
 }
 
 impl Throttled {
-    /// All that moving partitions to these replicas copies.
+    /// Returns the replicas and brokers that send or receive data for `moves`.
     pub(super) fn by(moves: &[(Place, Option<Vec<i32>>)], held: &[Held]) -> Self {
         let mut all = Self::default();
         let replicas: BTreeMap<&Place, &[i32]> =
@@ -37,14 +37,14 @@ impl Throttled {
         all
     }
 
-    /// Everything that a cluster has.
+    /// Returns all topics and brokers of the cluster.
     pub(super) async fn everything(admin: &Admin) -> Result<Self, ClientError> {
         let topics = admin.list_topics().await?.into_iter().map(|it| (it.name, Default::default()));
         let brokers = admin.describe_cluster().await?.brokers.into_iter().map(|it| it.id);
         Ok(Self { topics: topics.collect(), brokers: brokers.collect() })
     }
 
-    /// Holds them to `rate` bytes a second, into and out of each broker.
+    /// Limits replication to `rate` bytes per second, into and out of each broker.
     pub(super) async fn hold(&self, admin: &Admin, rate: u64) -> Result<(), ClientError> {
         let rates = RATES.map(|name| ConfigChange::Set(name.to_owned(), rate.to_string()));
         for broker in &self.brokers {
@@ -64,12 +64,12 @@ impl Throttled {
         Ok(())
     }
 
-    /// Lets them go as fast as they can.
+    /// Removes the throttle settings from the topics and brokers.
     pub(super) async fn lift(&self, admin: &Admin) -> Result<(), ClientError> {
         for topic in self.topics.keys() {
             let changes = REPLICAS.map(|name| ConfigChange::Reset(name.to_owned()));
             match admin.alter_configs(topic, &changes).await {
-                // Deleted while its replicas moved.
+                // The topic may have been deleted during the reassignment.
                 Ok(()) | Err(ClientError::NoSuchTopic(_)) => {}
                 Err(error) => return Err(error),
             }

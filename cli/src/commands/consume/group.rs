@@ -1,4 +1,4 @@
-//! `corelog consume --group`: as one of those who share the partitions of a topic.
+//! `corelog consume --group`: consumes as a member of a consumer group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use super::output::Output;
 use super::{ConsumeArgs, LOOK_EVERY, Start};
 use crate::support::error::CliError;
 
-/// How often others are looked after with `--exit`.
+/// With `--exit`: how often to check the committed offsets of partitions assigned to other members.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// Where to begin if the group has read nothing yet.
+/// Returns the start position for partitions without a committed offset.
 pub(super) fn start(args: &ConsumeArgs, now_ms: i64) -> Result<Seek, CliError> {
     match (args.since, args.offset()) {
         (Some(moment), _) => Ok(Seek::Timestamp(moment.at(now_ms))),
@@ -21,13 +21,13 @@ pub(super) fn start(args: &ConsumeArgs, now_ms: i64) -> Result<Seek, CliError> {
         (None, Start::Latest) => Ok(Seek::Latest),
         (None, Start::Offset(_) | Start::Last(_)) => Err(CliError::Usage(
             "a group resumes from its committed offsets: with --group, --offset is earliest or latest, for partitions that it has \
-             not read yet. 'corelog group reset' sets it elsewhere"
+             not read yet. 'corelog group reset' changes its offsets"
                 .to_owned(),
         )),
     }
 }
 
-/// Runs the command until all is read that was asked for, or the process is told to stop.
+/// Consumes until a stop condition is met or the process receives a stop signal.
 pub(super) async fn run(
     args: ConsumeArgs,
     group: String,
@@ -38,14 +38,14 @@ pub(super) async fn run(
     run.output.finish(outcome, run.consumer.leave()).await
 }
 
-/// One run of the command.
+/// State of a `corelog consume --group` run.
 struct Run {
     output: Output,
     group: String,
     world: World,
     admin: Admin,
     consumer: GroupConsumer,
-    /// With `--exit`: where each partition ended when this began, unless it was empty.
+    /// With `--exit`: the end offset of each non-empty partition when the command started.
     ends: BTreeMap<i32, i64>,
     ask_at: Nanos,
 }
@@ -100,8 +100,8 @@ impl Run {
         Ok(())
     }
 
-    /// Whether everything has been written that was there when this began. The others of the group are waited for: what one
-    /// of them leaves unread comes here.
+    /// With `--exit`: returns whether the group has consumed all records that existed at the start.
+    /// Also waits for other members' partitions, since those may be reassigned to this member.
     async fn is_done(&mut self) -> Result<bool, CliError> {
         if !self.output.args.exit {
             return Ok(false);

@@ -1,5 +1,5 @@
-//! What members of groups do alike, whichever kind of group it is: write to standard output on a thread that may wait for whoever
-//! reads it, since the group must hear from them meanwhile, and end when the process is told to stop.
+//! Output and shutdown handling shared by `--group` and `--share`. Standard output is written on a
+//! separate thread, because it may block while the member must keep sending heartbeats.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -13,16 +13,16 @@ use crate::support::error::CliError;
 use crate::support::output::write;
 use crate::support::progress::Progress;
 
-/// How long standard output may take what was read last, once the command is to stop.
+/// How long a pending write to standard output may take after a stop signal.
 const LAST_WORDS: Duration = Duration::from_millis(500);
-/// How long it then may take to say what was read, and to leave.
+/// How long committing and leaving the group may take after a stop signal.
 const GOODBYE: Duration = Duration::from_secs(3);
 
-/// One run of the command, as far as it is seen from outside.
+/// Writes a group member's records to standard output and tracks the stop conditions.
 pub(super) struct Output {
     pub(super) args: ConsumeArgs,
     world: World,
-    /// Standard output did not take what was written last.
+    /// Whether the last write to standard output timed out during shutdown.
     is_blocked: bool,
     idle: Duration,
     records: u64,
@@ -31,14 +31,14 @@ pub(super) struct Output {
     progress: Progress,
 }
 
-/// Records that are written out.
+/// The result of printing the records of one fetch.
 pub(super) struct Printed {
-    /// The first one that was not wanted any more, if there was one.
+    /// Offset of the first record that was not printed because of `--count` or `--exit`, if any.
     pub(super) beyond: Option<i64>,
 }
 
 impl Output {
-    #[expect(clippy::disallowed_methods, reason = "the throughput told to a person is real time")]
+    #[expect(clippy::disallowed_methods, reason = "reported throughput uses real time")]
     pub(super) fn new(args: ConsumeArgs, world: &World) -> Self {
         Self {
             progress: Progress::records("consuming", super::shows_progress(&args)),
@@ -52,18 +52,20 @@ impl Output {
         }
     }
 
-    /// Whether there is nothing more to do, whatever comes.
+    /// Returns whether to stop: output is blocked, the idle timeout or `--count` was reached, or a
+    /// stop signal arrived.
     pub(super) fn is_over(&self) -> bool {
         let is_idle = self.args.idle_timeout.is_some_and(|limit| self.idle >= limit);
         self.is_blocked || is_idle || self.world.is_stopping() || self.left() == Some(0)
     }
 
-    /// How many records are still wanted, if that has a limit.
+    /// Returns how many records remain until `--count`, if it is set.
     pub(super) fn left(&self) -> Option<u64> {
         self.args.count.map(|count| count.saturating_sub(self.records))
     }
 
-    /// What a poll of [`LOOK_EVERY`] brings, unless the command is to stop meanwhile.
+    /// Awaits a poll whose timeout is [`POLL_INTERVAL`] and tracks idle time. Returns `None` on a
+    /// stop signal.
     pub(super) async fn hear<T>(
         &mut self,
         polled: impl Future<Output = Result<Option<T>, ConsumeError>>,
@@ -77,7 +79,8 @@ impl Output {
         Ok(heard)
     }
 
-    /// Writes records, up to an offset and as many as are wanted. `None` if none was, or nobody reads them.
+    /// Prints the records below offset `end`, up to `--count`. Returns `None` if even the first
+    /// record is past those limits, or if standard output is blocked during shutdown.
     pub(super) async fn print(
         &mut self,
         fetched: impl Iterator<Item = RecordView<'_>>,
@@ -123,7 +126,8 @@ impl Output {
         Ok(Some(Printed { beyond }))
     }
 
-    /// Waits until the member has left, but not for ever, and says what was done.
+    /// Waits for the member to leave the group, with a timeout after a stop signal, and prints the
+    /// summary.
     pub(super) async fn finish(
         self,
         outcome: Result<(), CliError>,
@@ -136,14 +140,14 @@ impl Output {
             None
         };
         let left = or(left, too_late).await.unwrap_or_else(|| {
-            tracing::warn!("the group's broker does not answer: some records may be read again");
+            tracing::warn!("the group coordinator did not respond; some records may be consumed again");
             Ok(())
         });
         if !self.args.quiet {
             self.progress.finish("consumed", (self.records, self.bytes), self.started.elapsed());
         }
         if self.is_blocked {
-            // Nobody reads what was written last, and the thread that writes it would hold the process for ever.
+            // The writer thread is blocked on standard output and would prevent a normal exit.
             std::process::exit(0);
         }
         outcome.and(left.map_err(CliError::from))

@@ -1,4 +1,4 @@
-//! `corelog consume --share`: as one of those who take records of a topic, each of which goes to one of them.
+//! `corelog consume --share`: consumes as a member of a share group (KIP-932).
 
 use std::future::pending;
 
@@ -12,10 +12,10 @@ use super::output::Output;
 use super::{ConsumeArgs, LOOK_EVERY, Start};
 use crate::support::error::CliError;
 
-/// The setting that says where a group begins in partitions which it has not read yet.
+/// The group setting that selects the start offset of partitions that the group has not read yet.
 const RESET: &str = "share.auto.offset.reset";
 
-/// Runs the command until as many records are written as were asked for, or the process is told to stop.
+/// Consumes until a stop condition is met or the process receives a stop signal.
 pub(super) async fn run(
     args: ConsumeArgs,
     group: String,
@@ -25,7 +25,7 @@ pub(super) async fn run(
         begin_at(&Admin::new(&cluster), &group, start).await?;
     }
     let config = ShareConfig {
-        // So that others get what is not wanted here.
+        // Do not acquire more than `--count` records, so that other members can have the rest.
         records_max: args.count.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
         ..ShareConfig::default()
     };
@@ -35,7 +35,7 @@ pub(super) async fn run(
     output.finish(outcome, consumer.leave()).await
 }
 
-/// Has the group begin there.
+/// Sets the group's `share.auto.offset.reset` to match `start`.
 async fn begin_at(admin: &Admin, group: &str, start: Start) -> Result<(), CliError> {
     let wanted = match start {
         Start::Earliest => "earliest",
@@ -43,7 +43,7 @@ async fn begin_at(admin: &Admin, group: &str, start: Start) -> Result<(), CliErr
         Start::Offset(_) | Start::Last(_) => {
             return Err(CliError::Usage(
                 "a group resumes from its current offsets: with --share, --offset is earliest or latest, for partitions that it \
-                 has not read yet. 'corelog group reset' sets it elsewhere"
+                 has not read yet. 'corelog group reset' changes its offsets"
                     .to_owned(),
             ));
         }
@@ -66,7 +66,7 @@ async fn read(consumer: &ShareConsumer, output: &mut Output) -> Result<(), CliEr
     Ok(())
 }
 
-/// Writes records out, and says so. Those that are not wanted any more are given back when this member leaves.
+/// Prints and acknowledges records. Records beyond `--count` are released when this member leaves.
 async fn print(
     consumer: &ShareConsumer,
     output: &mut Output,
@@ -74,24 +74,24 @@ async fn print(
 ) -> Result<(), CliError> {
     let outcome = if output.args.reject { Outcome::Reject } else { Outcome::Accept };
     let printed = output.print(taken.records().map(|(record, _)| record), None);
-    // However long standard output takes them, nobody else gets them meanwhile.
+    // Renew the acquisition locks for as long as the write to standard output takes.
     let kept = async {
         consumer.keep(taken).await;
-        // The membership has ended, but what is written is written.
+        // The membership has ended, but let the write finish.
         pending().await
     };
     let Some(printed) = or(printed, kept).await? else { return Ok(()) };
     let before = printed.beyond.unwrap_or(i64::MAX);
     match consumer.acknowledge_until(taken, before, outcome).await {
         Err(ClientError::Refused { code, .. }) if is_late(code) => {
-            tracing::warn!("some records were written too late: others may get them, too");
+            tracing::warn!("some records were acknowledged too late and may be redelivered to other members");
             Ok(())
         }
         said => Ok(said?),
     }
 }
 
-/// Whether records were not this member's any more.
+/// Returns whether `code` means that this member no longer holds the records' locks.
 fn is_late(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -1,4 +1,4 @@
-//! The data directory: its file system, the device below, and how long a record takes to be safe there.
+//! Checks of the data directory: file system, block device and durable write latency.
 
 use std::fs;
 use std::io;
@@ -10,18 +10,18 @@ use runtime::{BLOCK_BYTES, OpenOptions};
 use super::Finding;
 use crate::support::size::human_bytes;
 
-/// File systems that the tests cut the power of, and those that are as good.
+/// The file systems covered by the power-loss tests, or considered equally safe.
 const KINDS_GOOD: [&str; 2] = ["ext4", "xfs"];
-/// What a journal needs to begin with.
+/// Free bytes needed to create the initial journals.
 const FREE_MIN: u64 = 1 << 30;
-/// How many writes are timed, one after the other.
+/// Number of sequential writes to time.
 const WRITES: usize = 200;
-/// Space for them, written once before: so does the journal.
+/// Size of the test file, which is pre-written like a journal file.
 const TRIAL_BYTES: u64 = 8 << 20;
-/// A flash disk stays below this, and so does one that is a network away.
+/// Highest acceptable median write latency. Local and network-attached SSDs stay below it.
 const WRITE_GOOD: Duration = Duration::from_millis(5);
 
-/// What a line of /proc/self/mountinfo says.
+/// One parsed line of `/proc/self/mountinfo`.
 #[derive(Debug, PartialEq, Eq)]
 struct Mount<'a> {
     /// Major and minor number, as in /sys/dev/block.
@@ -30,7 +30,7 @@ struct Mount<'a> {
     kind: &'a str,
 }
 
-/// Everything about the disk below `dir`, which need not exist yet.
+/// Checks the disk that holds `dir`, which need not exist yet.
 pub(super) fn look(dir: &Path) -> Vec<Finding> {
     let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let place = match existing(dir) {
@@ -42,7 +42,7 @@ pub(super) fn look(dir: &Path) -> Vec<Finding> {
     let mounts = text("/proc/self/mountinfo");
     let Some(mount) = mount_of(&mounts, &place) else { return vec![trial(&place)] };
     let mut found = vec![file_system(&mount)];
-    // A partition has its queue with the whole disk.
+    // For a disk partition, the queue attributes are in the parent device's directory.
     let queue = |name: &str| {
         let own = format!("/sys/dev/block/{}", mount.device);
         let read = |path| fs::read_to_string(path).ok();
@@ -53,14 +53,15 @@ pub(super) fn look(dir: &Path) -> Vec<Finding> {
     found
 }
 
-/// The directory, or the closest one above it that is there.
+/// Returns the canonical path of `dir`, or of its closest existing ancestor.
 fn existing(dir: &Path) -> io::Result<PathBuf> {
     let whole = std::path::absolute(dir)?;
     let there = whole.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("/"));
     there.canonicalize()
 }
 
-/// The mount that holds `place`: the last one of the longest paths above it.
+/// Returns the mount that holds `directory`: the longest matching mount point, and the last one if
+/// there are several.
 fn mount_of<'a>(mounts: &'a str, place: &Path) -> Option<Mount<'a>> {
     let all = mounts.lines().filter_map(|line| {
         let (before, after) = line.split_once(" - ")?;
@@ -76,19 +77,19 @@ fn file_system(mount: &Mount<'_>) -> Finding {
     let what = "file system";
     match mount.kind {
         "tmpfs" | "ramfs" => {
-            Finding::missing(what, found, "it is memory: use a directory on a disk")
+            Finding::missing(what, found, "this file system is in memory: use a directory on a disk")
         }
         "overlay" => Finding::slow(
             what,
             found,
-            "a container's own layer goes with the container, and may not keep what is synced: mount a volume",
+            "a container's writable layer is deleted with the container and may lose synced data: mount a volume",
         ),
         kind if KINDS_GOOD.contains(&kind) => Finding::ok(what, found),
         _ => Finding::slow(what, found, "only ext4 and xfs are tested"),
     }
 }
 
-/// The device, by the files of its queue in /sys.
+/// Checks the block device, using `queue` to read its queue attributes from sysfs.
 fn device(queue: impl Fn(&str) -> Option<String>) -> Option<Finding> {
     let what = "device";
     let block: usize = queue("logical_block_size")?.parse().ok()?;
@@ -97,43 +98,43 @@ fn device(queue: impl Fn(&str) -> Option<String>) -> Option<Finding> {
     let found = format!(
         "blocks of {block} bytes, {}",
         if is_cached {
-            "a cache that a power cut empties"
+            "volatile write cache"
         } else {
-            "no cache that a power cut empties"
+            "no volatile write cache"
         }
     );
     Some(if block > BLOCK_BYTES {
-        Finding::missing(what, found, format!("blocks of {BLOCK_BYTES} bytes at most"))
+        Finding::missing(what, found, format!("use a device with blocks of at most {BLOCK_BYTES} bytes"))
     } else if is_cached && !has_fua {
         Finding::slow(
             what,
-            found + ", no single durable writes",
-            "a disk with power-loss protection: the whole cache is flushed for every group of records",
+            found + ", no FUA",
+            "use a disk with power-loss protection: every group commit flushes the whole cache",
         )
     } else {
         Finding::ok(what, found)
     })
 }
 
-/// Writes as a journal does, and says how long a write takes to be safe.
+/// Measures durable write latency with the journal's write pattern.
 fn trial(place: &Path) -> Finding {
     let what = "durable write";
     match runtime::block_on(|world| timed_writes(world, place.join(".corelog-doctor"))) {
         Ok(Ok((free, _))) if free < FREE_MIN => Finding::slow(
             what,
             format!("{} free", human_bytes(free)),
-            "make room: journals begin with 32 MiB a shard",
+            "free up disk space: the journal starts at 32 MiB per shard",
         ),
         Ok(Ok((_, times))) => {
             let at =
                 |share: usize| times.get(times.len() * share / 100).copied().unwrap_or_default();
             let found =
-                format!("{:.2?} in the middle, {:.2?} at the 99th percentile", at(50), at(99));
+                format!("median {:.2?}, 99th percentile {:.2?}", at(50), at(99));
             if at(50) > WRITE_GOOD {
                 return Finding::slow(
                     what,
                     found,
-                    "a disk with power-loss protection acknowledges in a fraction",
+                    "a disk with power-loss protection is many times faster",
                 );
             }
             Finding::ok(what, found)
@@ -141,14 +142,14 @@ fn trial(place: &Path) -> Finding {
         Ok(Err(error)) => Finding::missing(
             what,
             format!("{}: {error}", place.display()),
-            "the directory must belong to this user, and its disk take direct I/O",
+            "the directory must be writable by this user and support direct I/O",
         ),
-        // Why no shard can run has a line of its own.
+        // A separate finding reports why the runtime could not start.
         Err(_unfit) => Finding::missing(what, "not tried", ""),
     }
 }
 
-/// Free bytes, and how long each write took, the shortest first.
+/// Returns the free space in bytes and the write latencies in ascending order.
 async fn timed_writes(world: runtime::World, path: PathBuf) -> io::Result<(u64, Vec<Duration>)> {
     let disk = world.disk();
     let free = disk.free_bytes(path.parent().unwrap_or(Path::new("/"))).await?;
@@ -192,7 +193,7 @@ odd line\n";
 
     #[test]
     fn the_mount_that_holds_the_directory_is_judged() {
-        // place │ device │ state
+        // directory │ device │ state
         let cases = [
             ("/var/lib/corelog/journal", "254:0", State::Ok),
             ("/var/lib/corelog-2", "0:42", State::Slow),

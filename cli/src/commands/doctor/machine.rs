@@ -1,4 +1,4 @@
-//! The kernel, and what it lets this process have.
+//! Checks of the kernel, CPUs, memory, file limit and clock source.
 
 use std::fs;
 use std::io;
@@ -9,13 +9,13 @@ use super::Finding;
 use crate::support::serve::share;
 use crate::support::size::human_bytes;
 
-/// From here on io_uring spares the kernel interrupts.
+/// The first kernel version in which io_uring can avoid interrupting the shard threads.
 const KERNEL_GOOD: (u32, u32) = (6, 1);
-/// Below this there is hardly room for caches and requests.
+/// Minimum memory in bytes for caches and request buffers.
 const MEMORY_MIN: u64 = 256 << 20;
-/// As many files as a broker uses if it may.
+/// The number of file descriptors that a broker uses if the limit allows.
 const FILES_WANTED: u64 = 65_536;
-/// Clocks that are read without asking the kernel, or nearly.
+/// Clock sources that are cheap to read, usually without a system call.
 const CLOCKS_GOOD: [&str; 6] = [
     "tsc",
     "kvm-clock",
@@ -25,7 +25,7 @@ const CLOCKS_GOOD: [&str; 6] = [
     "riscv_clocksource",
 ];
 
-/// Everything but the disk.
+/// Runs all checks except those of the disk.
 pub(super) fn look() -> Vec<Finding> {
     let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let allowance = Allowance::of_this_process();
@@ -51,12 +51,13 @@ fn kernel(release: &str) -> Finding {
     }
 }
 
-/// What keeps the fastest way of doing I/O from this process is known to whoever tried it.
+/// Reports the result of starting a runtime with io_uring. The error explains why it is
+/// unavailable.
 fn io_uring(tried: io::Result<()>) -> Finding {
     match tried {
         Ok(()) => Finding::ok("io_uring", "allowed"),
         Err(error) => {
-            Finding::slow("io_uring", "epoll takes its place, and more CPU", error.to_string())
+            Finding::slow("io_uring", "unavailable; epoll is used, which needs more CPU", error.to_string())
         }
     }
 }
@@ -70,15 +71,15 @@ fn cpus(allowance: &Allowance) -> Finding {
 }
 
 fn memory(allowance: &Allowance) -> Finding {
-    let whose = if allowance.is_memory_limited { "the limit" } else { "the machine's" };
+    let whose = if allowance.is_memory_limited { "cgroup limit" } else { "physical memory" };
     let found = format!("{}, {whose}", human_bytes(allowance.memory_bytes));
     if allowance.memory_bytes < MEMORY_MIN {
-        return Finding::slow("memory", found, "256 MiB or more");
+        return Finding::slow("memory", found, "provide 256 MiB or more");
     }
     Finding::ok("memory", found)
 }
 
-/// `limits` is /proc/self/limits.
+/// Checks the open file limit. `limits` is the content of `/proc/self/limits`.
 fn open_files(limits: &str) -> Finding {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
     let most = line.and_then(|line| line.split_whitespace().nth(1)).unwrap_or("unlimited");
@@ -102,7 +103,7 @@ fn clock_source(name: &str) -> Finding {
     Finding::slow(
         "clock",
         name,
-        "every look at the clock asks the kernel; use tsc if the machine has a steady one",
+        "every clock read is a system call; use tsc if the machine has a stable TSC",
     )
 }
 

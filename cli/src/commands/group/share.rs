@@ -1,4 +1,4 @@
-//! `corelog group describe` of a share group: what is left, what members have in flight, and where the dead letters are.
+//! `corelog group describe` for a share group: lag, in-flight records and the dead-letter topic.
 
 use client::{Admin, ClientError, Cluster, ConfigEntry, GroupView, OffsetQuery, ShareOffset};
 
@@ -7,13 +7,14 @@ use crate::support::error::CliError;
 use crate::support::print::new_table;
 use crate::support::unread::{self, Oldest, human_span};
 
-/// The setting that names the topic for records which are given up.
+/// The group setting that names the dead-letter topic.
 pub(super) const QUEUE: &str = "errors.deadletterqueue.topic.name";
-/// The topic's setting that allows it, and how brokers want its name to begin by default.
+/// The topic setting that allows use as a dead-letter topic, and the name prefix that brokers
+/// require by default.
 const ALLOWS: &str = "errors.deadletterqueue.group.enable";
 const PREFIX: &str = "dlq.";
 
-/// One partition of the group.
+/// A share group's progress in one partition.
 struct Progress {
     told: ShareOffset,
     end: Option<i64>,
@@ -21,22 +22,23 @@ struct Progress {
 }
 
 impl Progress {
-    /// How old the oldest record is that is not finished, in milliseconds; 0 if all are.
+    /// Returns the age of the oldest unfinished record in milliseconds, or 0 if there is no lag.
     fn behind_ms(&self, now_ms: i64) -> Option<i64> {
         let is_done = || (self.told.lag? == 0).then_some(0);
         self.oldest.age_ms(now_ms).or_else(is_done)
     }
 }
 
-/// The topic for dead letters.
+/// A share group's dead-letter topic.
 struct Queue {
     topic: String,
-    /// How many records are in it, of any group; `None` if there is no such topic.
+    /// Number of records in the topic, from all groups. `None` if the topic does not exist or
+    /// access is denied.
     records: Option<i64>,
     warning: Option<String>,
 }
 
-/// Describes one group, which has these settings, in JSON and in text.
+/// Describes a share group whose settings are `configs`, both as JSON and as text.
 pub(super) async fn describe(
     cluster: &Cluster,
     view: &GroupView,
@@ -93,7 +95,8 @@ async fn queue(admin: &Admin, configs: &[ConfigEntry]) -> Result<Option<Queue>, 
     Ok(Some(Queue { topic, records: Some(records), warning }))
 }
 
-/// Why records that are given up may never get to this topic. As in Kafka a group takes any name, and its members hear nothing of it.
+/// Returns a warning if `topic` may not be usable as a dead-letter topic. As in Kafka, a group
+/// accepts any topic name and its members receive no error.
 pub(super) async fn warning(admin: &Admin, topic: &str) -> Result<Option<String>, CliError> {
     let allows = |entry: &ConfigEntry| {
         entry.name == ALLOWS
@@ -101,14 +104,14 @@ pub(super) async fn warning(admin: &Admin, topic: &str) -> Result<Option<String>
     };
     let unless = match admin.describe_configs(topic).await {
         Ok(configs) if !configs.iter().any(allows) => {
-            format!("it allows them: corelog topic alter {topic} --set {ALLOWS}=true")
+            format!("the topic allows them: corelog topic alter {topic} --set {ALLOWS}=true")
         }
         Err(ClientError::NoSuchTopic(_)) => {
-            format!("brokers make it, or you do: corelog topic create {topic} --set {ALLOWS}=true")
+            format!("the topic is auto-created or you create it: corelog topic create {topic} --set {ALLOWS}=true")
         }
         Ok(_) | Err(ClientError::Refused { .. }) if topic.starts_with(PREFIX) => return Ok(None),
         Ok(_) | Err(ClientError::Refused { .. }) => {
-            format!("the brokers' {QUEUE}.prefix fits its name; by default that is {PREFIX}")
+            format!("the brokers' {QUEUE}.prefix matches the topic name; the default is {PREFIX}")
         }
         Err(error) => return Err(error.into()),
     };
@@ -150,12 +153,12 @@ fn json(
     })
 }
 
-/// `None` if no partition tells it.
+/// Sums a per-partition value. Returns `None` if no partition reports it.
 fn sum(progress: &[Progress], of: impl Fn(&ShareOffset) -> Option<i64>) -> Option<i64> {
     progress.iter().filter_map(|one| of(&one.told)).reduce(|one, other| one + other)
 }
 
-/// How far the group is behind in time: the partition that is most.
+/// Returns the largest time lag of any partition, in milliseconds.
 fn longest_ms(progress: &[Progress], now_ms: i64) -> Option<i64> {
     progress.iter().filter_map(|one| one.behind_ms(now_ms)).max()
 }
@@ -174,11 +177,11 @@ fn text(view: &GroupView, progress: &[Progress], queue: Option<&Queue>, now_ms: 
     match queue {
         None => {}
         Some(Queue { topic, records: Some(records), .. }) => {
-            text.push_str(&format!("\ndead letters go to {topic}: {records} records there"));
+            text.push_str(&format!("\nDLQ topic {topic}: {records} records"));
         }
         Some(Queue { topic, records: None, .. }) => {
             text.push_str(&format!(
-                "\ndead letters go to {topic}, which is not there, or not for you to see"
+                "\nDLQ topic {topic}: does not exist, or access is denied"
             ));
         }
     }
@@ -201,11 +204,11 @@ fn partitions_text(progress: &[Progress], now_ms: i64) -> String {
         "START",
         "END",
         "LAG",
-        "BEHIND",
-        "KEPT FOR",
+        "TIME LAG",
+        "EXPIRES IN",
         "IN FLIGHT",
         "OLDEST LOCK",
-        "TO DEAD LETTERS",
+        "DLQ PENDING",
     ]);
     for one in progress {
         table.add_row([

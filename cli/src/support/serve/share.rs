@@ -1,11 +1,11 @@
-//! What a broker takes of its machine unless it is told: shards for the CPUs and memory that its container is given.
+//! Default shard count and memory budgets, derived from the CPU and memory limits of the process.
 
 use std::collections::BTreeSet;
 
 use broker::config::Limits;
 use runtime::Allowance;
 
-/// The most that caches take.
+/// Upper bound on the default cache size, in bytes.
 const CACHES_MAX: u64 = 1 << 30;
 /// The memory of a transactional id; about 700 bytes were measured.
 const TRANSACTIONAL_ID_BYTES: usize = 768;
@@ -14,7 +14,7 @@ const GROUP_BYTES: usize = 4 << 10;
 /// An estimate for a connection with TLS and small requests.
 const CONNECTION_BYTES: usize = 32 << 10;
 
-/// One shard for each whole CPU. A part of one that is left over is nobody's, which the log says.
+/// Returns one shard per whole CPU. Logs a warning if the CPU limit has a fractional part.
 pub(super) fn shards(allowance: &Allowance) -> usize {
     let shards = allowance.whole_cpus();
     if let Some(advice) = advice(allowance) {
@@ -23,13 +23,13 @@ pub(super) fn shards(allowance: &Allowance) -> usize {
     shards
 }
 
-/// What is wrong with the CPU limit, if anything is.
+/// Returns a warning if the CPU limit is not a whole number.
 pub(crate) fn advice(allowance: &Allowance) -> Option<String> {
     let fraction = allowance.cpu_fraction();
     let limit = allowance.cpu_quota.filter(|_| fraction > 0)? as f64 / 1000.0;
     Some(if limit < 1.0 {
         format!(
-            "the CPU limit is {limit}: the kernel stops the broker for a part of every period, and clients wait \
+            "the CPU limit is {limit}: the kernel throttles the broker in every scheduling period, and clients wait \
              meanwhile; give it a whole CPU"
         )
     } else {
@@ -40,7 +40,8 @@ pub(crate) fn advice(allowance: &Allowance) -> Option<String> {
     })
 }
 
-/// Memory for caches: a quarter, but no more than a laptop can spare beside other work.
+/// Returns the default cache size in bytes: a quarter of the memory, capped so that a laptop stays
+/// usable.
 pub(super) fn caches(allowance: &Allowance) -> u64 {
     (allowance.memory_bytes / 4).min(CACHES_MAX)
 }
@@ -127,7 +128,7 @@ mod tests {
         assert_eq!((shards(&small), caches(&small)), (2, 128 << 20));
         let limits = derived("fetch-memory-bytes = 104857600", &small, 2);
         assert_eq!(limits.request_memory_bytes, 32 << 20);
-        assert_eq!(limits.fetch_memory_bytes, 100 << 20, "somebody has set it");
+        assert_eq!(limits.fetch_memory_bytes, 100 << 20, "an explicit setting is kept");
 
         let large = allowance(None, 64 << 30);
         assert_eq!((shards(&large), caches(&large)), (8, 1 << 30));

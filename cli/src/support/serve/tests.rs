@@ -9,7 +9,7 @@ struct Line {
 }
 
 fn args(line: &str) -> ServeArgs {
-    Line::try_parse_from(line.split_whitespace()).expect("the line is right").serve
+    Line::try_parse_from(line.split_whitespace()).expect("valid arguments").serve
 }
 
 fn merged(args: &ServeArgs, file: FileConfig) -> Result<BrokerConfig, CliError> {

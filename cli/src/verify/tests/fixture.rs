@@ -1,4 +1,5 @@
-//! Writes a small data directory from `docs/format.md` alone: one shard, one partition, two segments, five groups.
+//! Builds a small data directory from `docs/format.md` alone: one shard, one partition, two
+//! segments and five journal groups.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,14 +15,14 @@ const UUID: [u8; 16] = [9; 16];
 const DIRECTORY: [u8; 16] = [5; 16];
 const LOG: u32 = 3;
 
-/// The directory, and what tests want to know about it.
+/// A test data directory and the positions that tests corrupt.
 pub(super) struct Fixture {
     pub(super) dir: tempfile::TempDir,
-    /// Where each group lies in the ring file, and where it ends.
+    /// Start and end position of each journal group in the ring file.
     pub(super) groups: Vec<(usize, usize)>,
-    /// Bytes of the sealed segment that are batches; the rest is padding.
+    /// Size of the sealed segment's batches in bytes; the rest of its file is padding.
     pub(super) sealed_length: usize,
-    /// Bytes of the open segment that are in its file.
+    /// Number of bytes of the active segment that are in its file.
     pub(super) flushed: usize,
 }
 
@@ -89,7 +90,7 @@ fn entries(batches: &[Batch], base: i64) -> Vec<[u8; 24]> {
     entries
 }
 
-/// What compaction may leave of the sealed segment: gaps, and a last batch that is empty.
+/// Returns a compacted version of the sealed segment, with offset gaps and an empty last batch.
 fn compacted(batches: &[Batch]) -> Vec<Batch> {
     let mut kept = Vec::new();
     for at in [1, 2, 4, 5, 6, 7] {
@@ -137,7 +138,7 @@ fn bytes_entry(position: usize, segment: i64, batches: &[Batch]) -> Vec<u8> {
     entry(1, &body.concat())
 }
 
-/// Groups one after the other, as one incarnation writes them.
+/// Writes consecutive journal groups of a single incarnation.
 struct Journal {
     ring: Vec<u8>,
     position: usize,
@@ -297,7 +298,7 @@ impl Fixture {
         Self::build(false)
     }
 
-    /// The same with the sealed segment compacted.
+    /// Like [`Self::new`], with the sealed segment compacted.
     pub(super) fn new_compacted() -> Self {
         Self::build(true)
     }
@@ -382,7 +383,7 @@ impl Fixture {
         pad(&mut file);
         write(&root.join(&name), &file);
         write(&root.join(name.with_extension("index")), &index_page(batches, 0));
-        // Space is allocated ahead, and holds whatever was written without being acknowledged.
+        // The file is preallocated, and its tail may contain unacknowledged data.
         let mut file = open_bytes[..flushed].to_vec();
         file.resize(16_384, 0xee);
         write(&root.join(Self::segment(24)), &file);

@@ -1,5 +1,5 @@
-//! A directory whose number of shards changes, read by the rules of `docs/format.md` at every point at which the change may
-//! be cut short.
+//! Verifies a data directory after interrupting a change of the shard count at every possible
+//! point.
 
 use std::fs;
 use std::path::Path;
@@ -33,8 +33,8 @@ async fn open(world: &World, shards: u32) -> DataDir {
     DataDir::open(world, Path::new("/data"), &identity, shards).await.unwrap()
 }
 
-/// Logs in two journals: some of their bytes are in segments, the others in the journal only. Each has a segment that is
-/// to be removed.
+/// Writes logs on two shards, with some data in segments and some only in the journal. Each log has
+/// a segment that is pending deletion.
 async fn write(world: &World) {
     let _held = open(world, 2).await;
     for shard in 0..2 {
@@ -110,8 +110,8 @@ fn a_change_of_the_number_of_shards_is_healthy_wherever_it_is_cut_short() {
         let place = tempfile::tempdir().unwrap();
         copy_out(&disk, place.path());
         let report = check(place.path()).unwrap();
-        assert_eq!(report.findings, [], "cut short after {point} operations");
-        // Records below the log start go with their segments.
+        assert_eq!(report.findings, [], "interrupted after {point} operations");
+        // Records below the log start offset are deleted with their segments.
         assert_eq!(report.counts.partitions, before.counts.partitions, "{point}");
         assert!(report.counts.batches >= PARTITIONS as u64 * (BATCHES as u64 - LOG_START as u64));
         sets[usize::from(report.counts.shards == 3)] += 1;

@@ -1,4 +1,4 @@
-//! What the store makes of a log that is cut back again and again, read by the rules of `docs/format.md`.
+//! Verifies a data directory whose logs were truncated repeatedly.
 
 use protocol::batch::RawBatch;
 use protocol::batch::builder::BatchBuilder;
@@ -15,7 +15,7 @@ async fn open(world: &World, config: &StoreConfig) -> Store {
     Store::open(world.clone(), config.clone()).await.unwrap().0
 }
 
-/// Appends `count` batches of two records as a replica does, leaving out `gap` offsets before each.
+/// Appends `count` batches of two records as a follower would, skipping `gap` offsets before each.
 fn copy(log: &Log, epoch: i32, count: usize, gap: u32) {
     let epoch = LeaderEpoch::new(epoch).unwrap();
     for nth in 0..count {

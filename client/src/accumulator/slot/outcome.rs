@@ -1,4 +1,4 @@
-//! What becomes of a slot's batches once they were sent: delivered, sent again, cut in two, or given up.
+//! Handles the results of sent batches: completion, retry, split or failure.
 
 use super::super::answer::{Retry, Standing, Verdict, verdict};
 use super::super::{Action, Answer, BatchId, Delivered, Nanos, Shared};
@@ -6,7 +6,7 @@ use super::{Batch, Recovery, Slot, sequence_after};
 use crate::error::SendError;
 
 impl<C: Clone + Default> Slot<C> {
-    /// Takes in what became of a batch in flight.
+    /// Handles the result of an in-flight batch.
     pub(in super::super) fn answered(
         &mut self,
         now: Nanos,
@@ -17,7 +17,7 @@ impl<C: Clone + Default> Slot<C> {
     ) {
         let Some(place) = self.queue.iter().position(|held| held.id == batch && held.in_flight)
         else {
-            return; // Given up meanwhile.
+            return; // The batch has already failed.
         };
         self.in_flight -= 1;
         let held = &mut self.queue[place];
@@ -28,7 +28,8 @@ impl<C: Clone + Default> Slot<C> {
         };
         held.in_flight = false;
         let verdict = match (verdict(&answer, standing, held.built.count() > 1), &answer) {
-            // A transaction has the epoch that its coordinator gave it.
+            // A transactional producer cannot bump its own epoch; the transaction coordinator
+            // assigns it.
             (Verdict::Renumber, Answer::Refused(code, _)) if shared.policy.draft.transactional => {
                 Verdict::GiveUp(*code)
             }
@@ -54,7 +55,7 @@ impl<C: Clone + Default> Slot<C> {
             Verdict::GiveUp(code) => {
                 let held = &mut self.queue[place];
                 let message = held.last_error.take().and_then(|(_, message)| message);
-                // What is refused now may have been taken the first time.
+                // An earlier attempt may have written the batch, even though this one was rejected.
                 let reason = match held.is_uncertain {
                     true => SendError::Uncertain,
                     false => SendError::Refused { code, message },
@@ -64,7 +65,7 @@ impl<C: Clone + Default> Slot<C> {
         }
     }
 
-    /// Reports `reason` for everything held.
+    /// Fails all batches with `reason`, or as uncertain if they may have been written.
     pub(in super::super) fn fail_all(
         &mut self,
         reason: &SendError,
@@ -100,13 +101,13 @@ impl<C: Clone + Default> Slot<C> {
         }
     }
 
-    /// Stops sending until everything is back.
+    /// Stops sending until all in-flight batches have a result.
     fn recover(&mut self, now: Nanos) -> Recovery {
         *self.recovering.get_or_insert(Recovery { not_before: now, has_paused: false })
     }
 
     fn split(&mut self, now: Nanos, place: usize, shared: &mut Shared) {
-        let batch = self.queue.remove(place).expect("the place was just found");
+        let batch = self.queue.remove(place).expect("the index was just found");
         shared.used_bytes -= batch.charged_bytes;
         let mut first = batch.first;
         let mut sequence = batch.sequence;
@@ -153,7 +154,7 @@ impl<C: Clone + Default> Slot<C> {
         self.finish(place, Err(reason), shared, actions);
     }
 
-    /// Gives up everything that is not in flight, because its transaction will be aborted.
+    /// Fails all batches that are not in flight, because their transaction will be aborted.
     pub(super) fn drop_waiting(&mut self, shared: &mut Shared, actions: &mut Vec<Action<C>>) {
         self.close_open(shared);
         let mut place = 0;
@@ -168,7 +169,8 @@ impl<C: Clone + Default> Slot<C> {
         }
     }
 
-    /// Gives up what has waited for too long. A batch in flight waits for its answer: the connection bounds that.
+    /// Fails queued batches whose delivery timeout has elapsed. In-flight batches are bounded by
+    /// the request timeout instead.
     pub(super) fn expire(&mut self, now: Nanos, shared: &mut Shared, actions: &mut Vec<Action<C>>) {
         let timeout = shared.policy.delivery_timeout;
         if self.open.as_ref().is_some_and(|open| now >= open.since.saturating_add(timeout)) {
@@ -192,7 +194,7 @@ impl<C: Clone + Default> Slot<C> {
         }
     }
 
-    /// Nothing is in flight and a number is missing: start a new row of numbers.
+    /// Restarts sequence numbers under a new epoch after a gap. Nothing may be in flight.
     pub(super) fn fill_hole(&mut self, shared: &mut Shared, actions: &mut Vec<Action<C>>) {
         self.hole = false;
         let mut place = 0;
@@ -217,7 +219,7 @@ impl<C: Clone + Default> Slot<C> {
         shared: &mut Shared,
         actions: &mut Vec<Action<C>>,
     ) {
-        let batch = self.queue.remove(place).expect("the caller found it there");
+        let batch = self.queue.remove(place).expect("the caller passes a valid index");
         shared.used_bytes -= batch.charged_bytes;
         shared.end(batch.origin);
         let (first, count) = (batch.first, batch.built.count());

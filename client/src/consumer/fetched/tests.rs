@@ -62,14 +62,14 @@ fn no_flipped_byte_gets_through_unnoticed_and_none_panics() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x41;
         let outcome = parse_from(bytes, 0);
-        // Base offset, length and epoch are outside the checksum: they may only change what they say.
+        // The checksum does not cover the base offset, length and leader epoch.
         let may_pass = at < 16;
         let noticed = outcome.map_or(true, |parsed| offsets(&parsed) != [0, 1, 2, 3, 4]);
         assert!(noticed || may_pass, "byte {at}");
     }
 }
 
-/// Two records of a producer in a transaction.
+/// Builds a transactional batch with two records.
 fn part_of_one(base: i64, producer: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.set_place(Offset::new(base).unwrap(), LeaderEpoch::ZERO);
@@ -107,7 +107,7 @@ fn records_of_aborted_transactions_are_not_shown_and_those_beside_and_after_them
         part_of_one(13, 7),
         end_of_one(15, 7, ControlMarker::Abort),
     ];
-    // As no broker should name them, but some do: not in order.
+    // Some brokers do not sort the list of aborted transactions.
     let aborted = [13, 0].map(|first_offset| Aborted { producer_id: 7, first_offset });
     let shown = [2, 3, 7, 8, 11, 12];
     for (skipped, from) in [(0, 0), (1, 2), (2, 4), (5, 9)] {
@@ -119,6 +119,6 @@ fn records_of_aborted_transactions_are_not_shown_and_those_beside_and_after_them
     assert_eq!(
         offsets(&all).len(),
         12,
-        "without the broker's list everything is shown but markers"
+        "without a list of aborted transactions, only markers are skipped"
     );
 }

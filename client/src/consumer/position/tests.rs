@@ -24,7 +24,7 @@ fn a_place_is_looked_up_before_it_is_fetched_and_asked_for_once() {
     let Some(Need::Lookup { seek: Seek::Earliest, generation }) = machine.ask(part, 0) else {
         panic!("the offset is not known yet");
     };
-    assert_eq!(machine.ask(part, 0), None, "one question at a time");
+    assert_eq!(machine.ask(part, 0), None, "only one request is in flight");
     assert_eq!(machine.consumed(part), None);
     machine.looked_up(part, generation, 7);
     assert_eq!(machine.consumed(part), Some(7));

@@ -1,4 +1,5 @@
-//! Topics and their settings: create, delete, grow, describe, alter, trim.
+//! Kafka admin requests for topics: create, delete, add partitions, describe and alter settings,
+//! delete records.
 
 use protocol::error_code::ErrorCode;
 use protocol::kafka::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -19,7 +20,7 @@ use super::super::{ClientError, OffsetPart, Verdict};
 use super::{Reply, Speaker};
 use crate::admin::model::{ConfigChange, ConfigEntry, ConfigSource, NewTopic};
 
-/// Kinds of resources.
+/// Kafka's config resource types and IncrementalAlterConfigs operations.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const SET: i8 = 0;
@@ -34,9 +35,10 @@ impl Speaker {
         i32::try_from(self.shared.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// An answer that does not speak of what was asked.
+    /// Closes the connection and returns the error for a response that omits the requested
+    /// resource.
     fn silent(&self, about: &str) -> ClientError {
-        self.channel().malformed(format!("the answer says nothing about {about:?}")).into()
+        self.channel().malformed(format!("the response has no entry for {about:?}")).into()
     }
 
     pub(crate) async fn create_topic(&self, topic: &NewTopic) -> Result<Verdict, ClientError> {
@@ -175,7 +177,7 @@ impl Speaker {
     }
 }
 
-/// A resource's type and name on the wire.
+/// Returns a resource's type code and name as sent on the wire.
 fn named(resource: Resource<'_>) -> (i8, &str) {
     match resource {
         Resource::Topic(name) => (TOPIC, name),

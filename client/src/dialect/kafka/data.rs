@@ -1,4 +1,4 @@
-//! Produce, fetch and list offsets.
+//! Kafka Produce, Fetch and ListOffsets requests.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,22 @@ use super::super::{
 use super::{Reply, Speaker, TopicKey, refuse, version_of};
 use crate::view::TopicRef;
 
-/// The first versions that name topics by id.
+/// The first API versions that identify topics by id.
 const PRODUCE_BY_ID: i16 = 13;
 const FETCH_BY_ID: i16 = 13;
 
-/// The last version in which partitions do not join a transaction by themselves.
+/// The last Produce version that does not add partitions to a transaction implicitly (KIP-890).
 const PRODUCE_ANNOUNCED: i16 = 11;
 
-/// A produce request on its way.
+/// An in-flight produce request.
 pub(crate) struct PendingProduce {
     pending: Pending,
     version: Version,
     expect: Expect,
 }
 
-/// The parts of a request in the order of the wire: by topic, with each part's place in the caller's order.
+/// A request's partitions grouped by topic, as on the wire, with each one's index in the caller's
+/// list.
 struct Grouped<'a> {
     topics: BTreeMap<TopicKey<'a>, (&'a TopicRef, Vec<usize>)>,
     places: BTreeMap<(TopicKey<'a>, i32), usize>,
@@ -46,13 +47,14 @@ impl<'a> Grouped<'a> {
         grouped
     }
 
-    /// The place of a response's partition among the parts; `None` for one that was not asked for.
+    /// Returns the caller's index for a partition in the response, or `None` if it was not
+    /// requested.
     fn place(&self, key: TopicKey<'_>, partition: i32) -> Option<usize> {
         self.places.get(&(key, partition)).copied()
     }
 }
 
-/// The newest agreed version, but none that needs topic ids when a topic has none.
+/// Returns the negotiated version, or the last name-based version if any topic has no id.
 fn by_id_or_older(agreed: Version, api: Api, first_by_id: i16, has_ids: bool) -> Version {
     if has_ids || agreed.number < first_by_id { agreed } else { version_of(api, first_by_id - 1) }
 }
@@ -98,7 +100,8 @@ impl Speaker {
         parts: &[ProducePart],
     ) -> Result<Vec<Option<Produced>>, ChannelError> {
         let PendingProduce { pending, version, expect } = pending;
-        // The broker may use up the timeout that it was told; the answer then still has to travel.
+        // The broker may use the whole request timeout, so allow extra time for the response to
+        // arrive.
         let timeout = self.shared.timeout + self.shared.timeout / 4;
         let reply: Reply<ProduceRequest<'_>> = self.shared.reply(pending, version, timeout).await?;
         let mut outcomes = vec![None; parts.len()];
@@ -225,7 +228,7 @@ impl Speaker {
     }
 }
 
-/// The number on the wire.
+/// Returns the `isolation_level` wire value.
 fn level(isolation: Isolation) -> i8 {
     match isolation {
         Isolation::Uncommitted => 0,

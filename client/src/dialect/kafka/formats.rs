@@ -1,4 +1,5 @@
-//! The level of the cluster's formats, which Kafka's protocol has as a feature.
+//! Reads and raises the cluster's format level, which the Kafka protocol exposes as a feature
+//! (KIP-584).
 
 use protocol::formats::FORMATS;
 use protocol::kafka::api_versions::ApiVersionsRequest;

@@ -1,4 +1,4 @@
-//! Groups as administrators see them: list, describe, forget, and where they stand.
+//! Kafka admin requests for groups: list, describe, delete, and fetch or set offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +23,11 @@ use super::super::ClientError;
 use super::{Reply, Speaker, refuse};
 use crate::admin::groups::{GroupKind, GroupListing, GroupMember, GroupOffset, GroupView};
 
-/// What groups of the new protocol share out.
+/// The protocol type of KIP-848 consumer groups.
 const CONSUMER: &str = "consumer";
 
 impl Speaker {
-    /// The groups that live on this broker.
+    /// Lists the groups that this broker coordinates.
     pub(crate) async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let reply = self.shared.ask(&ListGroupsRequest::default()).await?;
         let body = self.shared.read(&reply, Reply::body)?;
@@ -41,14 +41,15 @@ impl Speaker {
         Ok(listing.collect())
     }
 
-    /// One group that lives on this broker.
+    /// Describes a group of any type that this broker coordinates.
     pub(crate) async fn describe_group(&self, group: &str) -> Result<GroupView, ClientError> {
         let request = DescribeGroupsRequest { groups: vec![group], ..Default::default() };
         let reply = self.shared.ask(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.groups.first();
-        let found = found.ok_or_else(|| self.channel().malformed("no group is described"))?;
-        // What is no classic group may be one of the new protocol. Before version 6 it is called dead.
+        let found = found.ok_or_else(|| self.channel().malformed("the response contains no group"))?;
+        // A group that is not a classic group may be of a newer type. Before version 6,
+        // DescribeGroups reports such a group as `Dead`.
         let is_other =
             found.error_code == ErrorCode::GroupIdNotFound || found.group_state == "Dead";
         if is_other && self.shared.version(Api::ConsumerGroupDescribe).is_ok() {
@@ -75,13 +76,13 @@ impl Speaker {
         })
     }
 
-    /// One group of the new protocol (KIP-848).
+    /// Describes a consumer group (KIP-848).
     async fn describe_consumer_group(&self, group: &str) -> Result<GroupView, ClientError> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![group], ..Default::default() };
         let reply = self.shared.ask(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.groups.first();
-        let found = found.ok_or_else(|| self.channel().malformed("no group is described"))?;
+        let found = found.ok_or_else(|| self.channel().malformed("the response contains no group"))?;
         refuse(found.error_code, found.error_message)?;
         Ok(GroupView {
             id: group.to_owned(),
@@ -93,14 +94,15 @@ impl Speaker {
         })
     }
 
-    /// How far a group that lives on this broker has read; in partitions that are named, an offset that an open transaction may
-    /// change is an error.
+    /// Fetches a group's committed offsets. If `parts` is given, an offset with a pending
+    /// transactional commit is an error (KIP-447).
     pub(crate) async fn group_offsets(
         &self,
         group: &str,
         parts: Option<&BTreeSet<(String, i32)>>,
     ) -> Result<Vec<GroupOffset>, ClientError> {
-        // Version 7 is the last that speaks of one group, and every broker that speaks later ones speaks it.
+        // Version 7 is the last single-group version, and every broker with a later version
+        // supports it.
         let version = super::version_of(Api::OffsetFetch, 7);
         let topics = parts.map(|parts| {
             let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
@@ -137,7 +139,7 @@ impl Speaker {
         Ok(offsets)
     }
 
-    /// Says how far a group without members has read.
+    /// Sets the committed offsets of a group without members.
     pub(crate) async fn set_group_offsets(
         &self,
         group: &str,
@@ -145,7 +147,7 @@ impl Speaker {
     ) -> Result<(), ClientError> {
         let topics = commit_topics(offsets);
         let request = OffsetCommitRequest { group_id: group, topics, ..Default::default() };
-        // The last version that names topics.
+        // Use a version that identifies topics by name.
         let version = super::version_of(Api::OffsetCommit, 8);
         let reply = self.shared.ask_in(&request, version).await?;
         let body = self.shared.read(&reply, Reply::body)?;
@@ -155,7 +157,7 @@ impl Speaker {
         Ok(())
     }
 
-    /// Forgets a group that lives on this broker and has no members.
+    /// Deletes an empty group that this broker coordinates.
     pub(crate) async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest { groups_names: vec![group] };
         let reply = self.shared.ask(&request).await?;
@@ -165,7 +167,7 @@ impl Speaker {
     }
 }
 
-/// Offsets as a commit has them; those of one topic stand together.
+/// Groups offsets by topic for an OffsetCommit request. Entries of the same topic must be adjacent.
 pub(super) fn commit_topics(offsets: &[GroupOffset]) -> Vec<OffsetCommitRequestTopic<'_>> {
     let topics = offsets.chunk_by(|one, other| one.topic == other.topic);
     let partition = |offset: &GroupOffset| OffsetCommitRequestPartition {
@@ -188,7 +190,7 @@ fn member(member: &DescribedGroupMember<'_>) -> GroupMember {
         instance_id: member.group_instance_id.map(str::to_owned),
         client_id: member.client_id.to_owned(),
         host: member.client_host.trim_start_matches('/').to_owned(),
-        // What members of other kinds share out is not known.
+        // Assignments of other protocol types cannot be decoded and are shown as empty.
         partitions: assigned(member.member_assignment).unwrap_or_default(),
     }
 }
@@ -203,7 +205,7 @@ fn consumer_member(member: &ConsumerGroupMember<'_>) -> GroupMember {
     }
 }
 
-/// The partitions that a broker has given to a member.
+/// Lists the partitions of a broker-side assignment.
 pub(super) fn shared_out(assignment: &MemberAssignment<'_>) -> Vec<(String, i32)> {
     let topics = assignment.topic_partitions.iter();
     let partitions = topics.flat_map(|topic| {
@@ -212,7 +214,7 @@ pub(super) fn shared_out(assignment: &MemberAssignment<'_>) -> Vec<(String, i32)
     partitions.collect()
 }
 
-/// The partitions in a consumer's assignment.
+/// Decodes the partitions of a classic consumer's assignment.
 fn assigned(bytes: &[u8]) -> Result<Vec<(String, i32)>, DecodeError> {
     let assignment = ConsumerProtocolAssignment::read(bytes)?;
     let topics = assignment.assigned_partitions.iter();

@@ -1,4 +1,4 @@
-//! What a member of a group says to the broker that the group lives on (KIP-848).
+//! Requests from a consumer group member to its group coordinator (KIP-848).
 
 use protocol::ids::TopicId;
 use protocol::kafka::Api;
@@ -22,7 +22,7 @@ impl Speaker {
             topic_id: parts[0].0,
             partitions: parts.iter().map(|part| part.1).collect(),
         });
-        // Everything is said each time: then a lost answer needs no thought.
+        // Always send the full state, so that a lost response needs no special handling.
         let request = ConsumerGroupHeartbeatRequest {
             group_id: beat.group,
             member_id: beat.member_id,
@@ -49,7 +49,7 @@ impl Speaker {
         })
     }
 
-    /// Says how far a group has read, as the member that read it.
+    /// Commits offsets as a group member.
     pub(crate) async fn commit(
         &self,
         (group, member_id, epoch): (&str, &str, i32),
@@ -62,7 +62,7 @@ impl Speaker {
             topics: commit_topics(offsets),
             ..Default::default()
         };
-        // The first that knows epochs of members, and the last that names topics.
+        // Version 9 is the first with member epochs and the last that identifies topics by name.
         let reply = self.shared.ask_in(&request, version_of(Api::OffsetCommit, 9)).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         for partition in body.topics.iter().flat_map(|topic| &topic.partitions) {

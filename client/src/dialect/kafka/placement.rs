@@ -1,4 +1,4 @@
-//! Where replicas are: the quorum, sizes, reassignments and elections.
+//! Kafka admin requests for the quorum, log sizes, reassignments and leader elections.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use super::super::ClientError;
 use super::{Reply, Speaker, refuse};
 use crate::admin::placement::{Moving, Place, QuorumMember};
 
-/// The topic whose quorum is meant.
+/// The topic name that DescribeQuorum uses for the metadata log.
 const METADATA: &str = "__cluster_metadata";
 const UNCLEAN: i8 = 1;
-/// The listener's name, as Kafka has it.
+/// Kafka's conventional name of the controller listener.
 const CONTROLLER: &str = "CONTROLLER";
 const QUORUM_TIMEOUT_MS: i32 = 5_000;
 
@@ -32,7 +32,7 @@ impl Speaker {
         let body = self.shared.read(&reply, Reply::body)?;
         refuse(body.error_code, body.error_message)?;
         let state = body.topics.first().and_then(|topic| topic.partitions.first());
-        let state = state.ok_or_else(|| self.channel().malformed("no quorum is described"))?;
+        let state = state.ok_or_else(|| self.channel().malformed("the response contains no quorum"))?;
         refuse(state.error_code, state.error_message)?;
         let voters = state.current_voters.iter().map(|voter| (voter, true));
         let all = voters.chain(state.observers.iter().map(|observer| (observer, false)));
@@ -69,7 +69,7 @@ impl Speaker {
         refuse(body.error_code, body.error_message)
     }
 
-    /// The size of every partition that this broker holds.
+    /// Returns the size in bytes of every replica on this broker.
     pub(crate) async fn log_bytes(&self) -> Result<Vec<(Place, u64)>, ClientError> {
         let reply = self.shared.ask(&DescribeLogDirsRequest { topics: None }).await?;
         let body = self.shared.read(&reply, Reply::body)?;
@@ -127,7 +127,8 @@ impl Speaker {
         results.try_for_each(|result| refuse(result.error_code, result.error_message))
     }
 
-    /// Elections: of the preferred leaders everywhere, or of any replica that lives in `places`.
+    /// Runs an unclean election for `targets` or, if `None`, a preferred election for all
+    /// partitions. Returns the number of leaders elected.
     pub(crate) async fn elect(&self, places: Option<&[Place]>) -> Result<usize, ClientError> {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in places.unwrap_or_default() {
@@ -149,7 +150,8 @@ impl Speaker {
         {
             match result.error_code {
                 ErrorCode::ElectionNotNeeded => {}
-                // Of all partitions, some have a preferred replica that is away; that is no failure.
+                // When electing for all partitions, an unavailable preferred replica is not an
+                // error.
                 ErrorCode::PreferredLeaderNotAvailable if places.is_none() => {}
                 code => {
                     refuse(code, result.error_message)?;

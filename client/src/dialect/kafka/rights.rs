@@ -1,4 +1,4 @@
-//! Rules that say who may do what, in Kafka's numbers.
+//! Kafka ACL requests: DescribeAcls, CreateAcls and DeleteAcls.
 
 use metadata::acl::{Acl, AclFilter, Entry, Operation, Pattern, Permission, ResourceType};
 use protocol::kafka::create_acls::{AclCreation, CreateAclsRequest};
@@ -8,7 +8,7 @@ use protocol::kafka::describe_acls::DescribeAclsRequest;
 use super::super::ClientError;
 use super::{Reply, Speaker, refuse};
 
-/// Stands for any value in a filter.
+/// The wire code that matches any value in a filter.
 const ANY: i8 = 1;
 
 impl Speaker {
@@ -72,7 +72,8 @@ impl Speaker {
         Ok(removed)
     }
 
-    /// A rule as an answer has it: type, pattern and name of the resource; principal, host, operation and permission.
+    /// Converts an ACL from its wire fields: (resource type, pattern type, name) and (principal,
+    /// host, operation, permission).
     fn acl(
         &self,
         (resource, pattern, name): (i8, i8, &str),
@@ -91,7 +92,7 @@ impl Speaker {
                 },
             })
         };
-        acl().ok_or_else(|| self.channel().malformed("a rule of a kind that is not known").into())
+        acl().ok_or_else(|| self.channel().malformed("an ACL has an unknown resource type, pattern, operation or permission").into())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932): what their members say, and what administrators see of them.
+//! Kafka requests for share groups (KIP-932), from members and from the admin client.
 
 use std::time::Duration;
 
@@ -27,21 +27,21 @@ use crate::admin::shares::ShareOffset;
 use crate::group::member::{Beat, Held, Told};
 use crate::share::session::{Acquired, ShareAsk, SharePart, ShareSaid, ShareWho};
 
-/// What share groups share out, by Kafka's name.
+/// The protocol type of share groups.
 const SHARE: &str = "share";
-/// The acknowledgement that renews a lock.
+/// The acknowledge type that renews an acquisition lock.
 const RENEW: i8 = 4;
-/// Records for which brokers are asked at once if no number is wanted; they hand out whole batches.
+/// Default `max_records` of a ShareFetch. Brokers may exceed it to return whole batches.
 const RECORDS: i32 = 500;
 
 impl Speaker {
-    /// One share group that lives on this broker.
+    /// Describes a share group that this broker coordinates.
     pub(super) async fn describe_share_group(&self, group: &str) -> Result<GroupView, ClientError> {
         let request = ShareGroupDescribeRequest { group_ids: vec![group], ..Default::default() };
         let reply = self.shared.ask(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.groups.first();
-        let found = found.ok_or_else(|| self.channel().malformed("no group is described"))?;
+        let found = found.ok_or_else(|| self.channel().malformed("the response contains no group"))?;
         refuse(found.error_code, found.error_message)?;
         let member = |member: &ShareGroupMember<'_>| GroupMember {
             id: member.member_id.to_owned(),
@@ -60,15 +60,15 @@ impl Speaker {
         })
     }
 
-    /// How far a share group that lives on this broker has come.
+    /// Fetches the start offsets and lag of a share group that this broker coordinates.
     pub(crate) async fn share_offsets(&self, group: &str) -> Result<Vec<ShareOffset>, ClientError> {
         let groups = vec![ShareOffsetsGroup { group_id: group, topics: None }];
-        // Brokers of other makes pass the wish over.
+        // `with_work` is a Corelog extension that other brokers ignore.
         let request = DescribeShareGroupOffsetsRequest { groups, with_work: true };
         let reply = self.shared.ask(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.groups.first();
-        let found = found.ok_or_else(|| self.channel().malformed("no group is described"))?;
+        let found = found.ok_or_else(|| self.channel().malformed("the response contains no group"))?;
         refuse(found.error_code, found.error_message)?;
         let mut offsets = Vec::new();
         for topic in &found.topics {
@@ -80,7 +80,8 @@ impl Speaker {
         Ok(offsets)
     }
 
-    /// Has a share group without members go on elsewhere; offsets of one topic stand together.
+    /// Sets the start offsets of a share group without members. Entries of the same topic must be
+    /// adjacent.
     pub(crate) async fn set_share_offsets(
         &self,
         group: &str,
@@ -131,7 +132,7 @@ impl Speaker {
         })
     }
 
-    /// Takes records for a member; also says for how long they are its own.
+    /// Acquires records for a member. Also returns the acquisition lock duration.
     pub(crate) async fn share_fetch(
         &self,
         ask: &ShareAsk<'_>,
@@ -188,7 +189,7 @@ impl Speaker {
         Ok((Duration::from_millis(lock_ms), parts.collect()))
     }
 
-    /// Says what became of records.
+    /// Acknowledges records or, without an acknowledgement, closes the share session.
     pub(crate) async fn share_acknowledge(
         &self,
         who: &ShareWho<'_>,
@@ -222,7 +223,7 @@ impl Speaker {
     }
 }
 
-/// Partitions by their topics.
+/// Groups partition indexes by topic id.
 fn by_topic(parts: &Held) -> impl Iterator<Item = (TopicId, Vec<i32>)> {
     let parts: Vec<(TopicId, i32)> = parts.iter().copied().collect();
     let topics = parts.chunk_by(|one, other| one.0 == other.0);

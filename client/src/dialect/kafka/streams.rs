@@ -1,4 +1,4 @@
-//! Groups of Kafka Streams (KIP-1071), as administrators see them.
+//! Describes Kafka Streams groups (KIP-1071) for the admin client.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use super::super::ClientError;
 use super::{Reply, Speaker, refuse};
 use crate::admin::groups::{GroupKind, GroupMember, GroupView};
 
-/// What such groups share out, by Kafka's name.
+/// The protocol type of streams groups.
 const STREAMS: &str = "streams";
 
-/// The topics that each part of an application reads.
+/// The source topics of each subtopology, by subtopology id.
 type Sources<'a> = BTreeMap<&'a str, Vec<&'a str>>;
 
 impl Speaker {
-    /// One group of Kafka Streams that lives on this broker.
+    /// Describes a streams group that this broker coordinates.
     pub(super) async fn describe_streams_group(
         &self,
         group: &str,
@@ -26,7 +26,7 @@ impl Speaker {
         let reply = self.shared.ask(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.groups.first();
-        let found = found.ok_or_else(|| self.channel().malformed("no group is described"))?;
+        let found = found.ok_or_else(|| self.channel().malformed("the response contains no group"))?;
         refuse(found.error_code, found.error_message)?;
         let parts = found.topology.iter().flat_map(|topology| &topology.subtopologies).flatten();
         let sources: Sources<'_> = parts.map(|part| (part.subtopology_id, read(part))).collect();

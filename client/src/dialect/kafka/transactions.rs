@@ -1,4 +1,4 @@
-//! Transactions as administrators see them.
+//! Kafka admin requests for transactions (KIP-664).
 
 use protocol::error_code::ErrorCode;
 use protocol::kafka::describe_producers::{DescribeProducersRequest, TopicRequest};
@@ -13,7 +13,7 @@ use super::{Reply, Speaker, refuse};
 use crate::admin::transactions::{OpenTransaction, TransactionListing, TransactionView};
 
 impl Speaker {
-    /// The transactional ids that live on this broker.
+    /// Lists the transactional ids that this broker coordinates.
     pub(crate) async fn list_transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         let reply = self.shared.ask(&ListTransactionsRequest::default()).await?;
         let body = self.shared.read(&reply, Reply::body)?;
@@ -26,7 +26,7 @@ impl Speaker {
         Ok(listing.collect())
     }
 
-    /// One that lives on this broker.
+    /// Describes a transactional id that this broker coordinates.
     pub(crate) async fn describe_transaction(
         &self,
         id: &str,
@@ -35,7 +35,7 @@ impl Speaker {
         let reply = self.shared.ask(&request).await?;
         let body = self.shared.read(&reply, Reply::body)?;
         let found = body.transaction_states.first();
-        let found = found.ok_or_else(|| self.channel().malformed("no transaction is described"))?;
+        let found = found.ok_or_else(|| self.channel().malformed("the response contains no transaction"))?;
         refuse(found.error_code, None)?;
         let partitions = found.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| (topic.topic.to_owned(), *partition))
@@ -51,7 +51,7 @@ impl Speaker {
         })
     }
 
-    /// What is open in partitions that this broker leads.
+    /// Lists the open transactions in partitions that this broker leads.
     pub(crate) async fn open_transactions(
         &self,
         topic: &str,
@@ -77,7 +77,7 @@ impl Speaker {
         Ok(open)
     }
 
-    /// Writes the marker of an abort to a partition that this broker leads.
+    /// Writes an abort marker to a partition that this broker leads.
     pub(crate) async fn abort_hanging(&self, open: &OpenTransaction) -> Result<(), ClientError> {
         let (topic, partition) = &open.place;
         let marker = WritableTxnMarker {

@@ -1,4 +1,4 @@
-//! Users and their credentials.
+//! Kafka requests for SCRAM credentials (KIP-554).
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,8 @@ impl Speaker {
         Ok(())
     }
 
-    /// One change only: Apache Kafka refuses a request that names a user twice, even with another mechanism.
+    /// Pass only one change per call: Apache Kafka rejects a request that names a user twice, even
+    /// with different mechanisms.
     async fn alter_users(
         &self,
         deletions: Vec<ScramCredentialDeletion<'_>>,

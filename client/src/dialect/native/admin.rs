@@ -1,4 +1,5 @@
-//! Topics and their settings: create, delete, grow, describe, alter, trim.
+//! Native admin requests for topics: create, delete, add partitions, describe and alter settings,
+//! delete records.
 
 use protocol::native::configs::{
     AlterConfigs, Change, Changes, DescribeAnswerView, DescribeConfigs, Query, Resource,
@@ -60,7 +61,7 @@ impl Speaker {
         let frame = self.frame(&answer)?;
         let view = self.read(DescribeAnswerView::read(&frame))?;
         let Some(described) = view.resources().next() else {
-            return Err(self.channel().malformed("an answer about no resource").into());
+            return Err(self.channel().malformed("the response contains no resource").into());
         };
         if described.error().is_error() {
             let message = text(described.message());
@@ -109,7 +110,8 @@ impl Speaker {
         Ok(if verdict.error.is_error() { Err(verdict) } else { Ok(start) })
     }
 
-    /// A request about one thing: its verdict, and the log start that it may tell.
+    /// Sends a request about a single resource. Returns its status and, for DeleteRecords, the new
+    /// log start offset.
     async fn one(
         &self,
         kind: Kind,
@@ -119,7 +121,7 @@ impl Speaker {
         let frame = self.frame(&answer)?;
         let view = self.read(outcomes::AnswerView::read(&frame, kind))?;
         let Some(outcome) = view.outcomes().next() else {
-            return Err(self.channel().malformed("an answer without an outcome").into());
+            return Err(self.channel().malformed("the response contains no result").into());
         };
         let verdict = Verdict { error: outcome.error, message: text(outcome.message) };
         Ok((verdict, outcome.log_start_offset))

@@ -1,4 +1,4 @@
-//! Produce, fetch and list offsets.
+//! Native produce, fetch and list-offsets requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use super::super::{
 };
 use super::{Speaker, wire_partition};
 
-/// A produce request on its way.
+/// An in-flight produce request.
 pub(crate) struct PendingProduce {
     pending: Pending,
     expect: Expect,
 }
 
-/// Where each partition of a request stands in it.
+/// Maps each partition to its index in the request.
 fn places(parts: impl Iterator<Item = TopicPartition>) -> BTreeMap<TopicPartition, usize> {
     parts.enumerate().map(|(place, partition)| (partition, place)).collect()
 }
@@ -58,7 +58,8 @@ impl Speaker {
         pending: PendingProduce,
         parts: &[ProducePart],
     ) -> Result<Vec<Option<Produced>>, ChannelError> {
-        // The broker may use up the timeout that it was told; the answer then still has to travel.
+        // The broker may use the whole request timeout, so allow extra time for the response to
+        // arrive.
         let timeout = self.shared.timeout + self.shared.timeout / 4;
         let mut outcomes = vec![None; parts.len()];
         let answer = match self.answer(pending.pending, timeout).await {

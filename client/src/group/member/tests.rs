@@ -14,7 +14,7 @@ fn told(epoch: i32, assigned: Option<&[i32]>) -> Told {
     Told { member_id: None, epoch, interval_ms: 5000, assigned: assigned.map(parts) }
 }
 
-/// A member that reads these.
+/// Returns a member that owns the given partitions.
 fn reading(indexes: &[i32]) -> Member {
     let mut member = Member::new("me".to_owned());
     member.told(told(1, Some(indexes)));
@@ -35,7 +35,7 @@ fn what_is_revoked_stays_held_until_the_program_has_given_it_up() {
     member.gave_up(&change.revoked, &names());
     assert_eq!(member.says_it_holds(), parts(&[0]));
     assert!(member.uncommitted().is_empty());
-    // Answers that say nothing of partitions change nothing.
+    // A response without an assignment leaves the assignment unchanged.
     member.told(told(2, None));
     assert_eq!((member.epoch(), member.change()), (2, Change::default()));
 }
@@ -47,11 +47,11 @@ fn a_member_that_was_sent_away_commits_nothing_of_what_it_held() {
     assert!(!member.is_sent_away(ErrorCode::NotCoordinator));
     assert!(member.is_sent_away(ErrorCode::FencedMemberEpoch));
     assert!(!member.has_joined() && member.says_it_holds().is_empty());
-    // The program is still busy with what it read, and the group takes the member back.
+    // The member rejoins while the application is still processing old records.
     member.dealt_with("orders", 0, 9);
     member.told(told(4, Some(&[0])));
-    assert!(member.uncommitted().is_empty(), "others may be further");
-    assert_eq!(member.epoch_to_commit(), 0, "no transaction may do it either");
+    assert!(member.uncommitted().is_empty(), "another member may have committed a later offset");
+    assert_eq!(member.epoch_to_commit(), 0, "transactional commits must be rejected too");
     assert!(member.says_it_holds().is_empty());
     let change = member.change();
     assert_eq!(change, Change { lost: parts(&[0, 1]), ..Change::default() });

@@ -11,7 +11,8 @@ use crate::consumer::position::Seek;
 use crate::fake::{Fake, Fault};
 use crate::record::Record;
 
-/// Runs a story against two fake brokers, the second of which coordinates, by each set of rules.
+/// Runs `test` with each transaction version against two fake brokers; the second is the
+/// coordinator.
 fn story(tell: impl AsyncFn(Fake, Cluster)) {
     for must_announce in [false, true] {
         let sim = Sim::new(4);
@@ -24,7 +25,7 @@ fn story(tell: impl AsyncFn(Fake, Cluster)) {
             fake.add_topic("t", 2);
             fake.start(&far).await;
             fake.start(&far).await;
-            let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake answers");
+            let cluster = Cluster::connect(&world, fake.config()).await.expect("the fake broker responds");
             tell(fake, cluster).await;
         });
         outcome.expect("nothing hangs");
@@ -39,7 +40,7 @@ fn producer(cluster: &Cluster) -> Producer {
         max_block: Duration::from_secs(10),
         ..ProducerConfig::default()
     };
-    Producer::new(cluster, config).expect("it can be")
+    Producer::new(cluster, config).expect("valid configuration")
 }
 
 /// Sends one record to each partition.
@@ -50,7 +51,7 @@ async fn send(producer: &Producer, value: &str) {
     }
 }
 
-/// What a reader of committed records sees in the first partition, up to where it stops.
+/// Returns the values that a `read_committed` consumer reads from partition 0.
 async fn committed(cluster: &Cluster) -> Vec<String> {
     let isolation = Isolation::Committed;
     let consumer = Consumer::new(cluster, ConsumerConfig { isolation, ..Default::default() });
@@ -72,7 +73,7 @@ fn committed_transactions_are_seen_whole_and_in_order_and_aborted_ones_never() {
             send(&producer, &number.to_string()).await;
             send(&producer, &number.to_string()).await;
             if number % 3 == 1 {
-                // Some were delivered, some not even sent.
+                // Abort with some records delivered and some not yet sent.
                 producer.flush().await;
                 send(&producer, "late").await;
                 producer.abort().await.unwrap();
@@ -103,7 +104,7 @@ fn every_fault_of_an_end_is_waited_out_and_the_verdict_stands() {
     ];
     for fault in faults {
         for api in [Api::FindCoordinator, Api::InitProducerId, Api::EndTxn] {
-            // Who takes an id and does not hear of it takes it again: that fences nobody else.
+            // If an InitProducerId response is lost, the retry must not fence the producer itself.
             story(async |fake, cluster| {
                 let mut left = 2;
                 fake.plan(move |seen| {
@@ -169,7 +170,7 @@ fn a_record_that_is_refused_takes_its_transaction_along_and_no_other() {
         producer.flush().await;
         send(&producer, "b").await;
         let Err(TransactionError::Failed(reason)) = producer.commit().await else {
-            panic!("part of it is missing");
+            panic!("the commit must fail after a rejected record");
         };
         let is_it = matches!(*reason, SendError::Refused { code: ErrorCode::InvalidTimestamp, .. });
         assert!(is_it, "{reason}");
@@ -187,7 +188,7 @@ fn a_record_that_is_refused_takes_its_transaction_along_and_no_other() {
 fn a_transaction_that_took_too_long_can_be_aborted_and_the_next_one_goes_through() {
     story(async |fake, cluster| {
         if fake.0.transactions.must_announce.get() {
-            return; // By those rules nobody can tell it from fencing.
+            return; // With version 1, a timeout looks the same as fencing.
         }
         let producer = producer(&cluster);
         producer.begin().await.unwrap();
@@ -220,7 +221,7 @@ fn offsets_of_a_group_count_with_their_transaction() {
         producer.send_offsets(&group, &at(9)).await.unwrap();
         producer.abort().await.unwrap();
         assert_eq!(known(), Some(5));
-        // A member that has lost its partitions.
+        // Simulate a member that has lost its partitions.
         fake.plan(|api| match api {
             Api::TxnOffsetCommit => Fault::Refuse(ErrorCode::IllegalGeneration),
             _ => Fault::None,
@@ -249,7 +250,7 @@ fn what_does_not_fit_is_refused_and_an_empty_transaction_asks_nobody() {
         assert_eq!(fake.count(Api::EndTxn), 0);
         let plain = Producer::new(&cluster, ProducerConfig::default()).unwrap();
         assert!(is_misplaced(plain.begin().await));
-        // What is open when the producer is closed is aborted.
+        // Closing the producer aborts the open transaction.
         producer.begin().await.unwrap();
         send(&producer, "v").await;
         producer.flush().await;
@@ -258,14 +259,14 @@ fn what_does_not_fit_is_refused_and_an_empty_transaction_asks_nobody() {
     });
 }
 
-/// One transaction with one record for each partition, again and again until it is committed.
+/// Writes one record to each partition in a transaction, retrying until it commits.
 async fn write_once(producer: &Producer, value: &str) {
     for _ in 0..100 {
         if producer.begin().await.is_err() {
             continue;
         }
         for partition in 0..2 {
-            // What is wrong with it, the commit says.
+            // The commit reports any send error.
             drop(producer.send(Record::to("t").partition(partition).value(value)).await);
         }
         loop {
@@ -337,5 +338,5 @@ fn a_hundred_seeds_of_faults_and_resets_leave_each_transaction_whole_and_once() 
         });
         retried += outcome.unwrap_or_else(|stuck| panic!("seed {seed}: {stuck}")) - 20;
     }
-    assert!(retried > 100, "the faults were met: {retried}");
+    assert!(retried > 100, "too few retries to exercise the faults: {retried}");
 }

@@ -1,4 +1,4 @@
-//! Brokers come, fail, leave and are replaced; every table says who leads then, and who is in sync.
+//! Tests leader and ISR changes as brokers register, fail, shut down and are replaced.
 
 use metadata::config::topic_key;
 use protocol::{LeaderEpoch, PartitionIndex};
@@ -13,7 +13,7 @@ impl Cluster {
         }
     }
 
-    /// Registers as it was and serves.
+    /// Registers a broker with no lost data and unfences it.
     pub(super) fn join(&mut self, id: i32) {
         self.register(registration(id), Lost::Nothing).unwrap();
         self.set(id, BrokerState::Serving);
@@ -31,7 +31,7 @@ impl Cluster {
         (TopicPartition { topic: topic.id, index }, &topic.partitions[0])
     }
 
-    /// A topic of one partition that is held by `replicas`.
+    /// Creates a cluster with one single-partition topic on `replicas`.
     fn with(brokers: i32, replicas: &[i32], min: &str) -> Self {
         let mut cluster = Self::of(brokers);
         let mut topic = by_hand("t", &[(0, replicas)]);
@@ -40,7 +40,7 @@ impl Cluster {
         cluster
     }
 
-    /// The leader's request for its set, as it knows the partition now.
+    /// Builds the leader's request to set the ISR to `members`, with the current epochs.
     pub(super) fn request(&self, members: &[i32]) -> AlterInSync {
         let (id, partition) = self.first();
         let leader = partition.leader.unwrap_or(broker(1));
@@ -78,7 +78,7 @@ impl Cluster {
         }
     }
 
-    /// `leader@epoch [in sync] (eligible)`.
+    /// Formats the first partition as `leader@epoch [ISR] (eligible)`.
     fn told(&self) -> String {
         let (_, partition) = self.first();
         let list =
@@ -96,15 +96,15 @@ fn a_broker_that_fails_hands_over_and_comes_back_as_a_follower() {
     let steps: [(i32, BrokerState, &str); 13] = [
         (1, Fenced, "2@1 [2 3] ()"),
         (1, Serving, "2@1 [2 3] ()"),
-        // Below the minimum: who leaves now misses nothing that is committed.
+        // The ISR drops below the minimum, so a replica that leaves now has all committed records.
         (2, Fenced, "3@2 [3] (2)"),
         (3, Fenced, "-@3 [3] (2)"),
-        // Broker 1 lives and is neither in sync nor eligible.
+        // Broker 1 is alive but neither in sync nor eligible.
         (1, Fenced, "-@3 [3] (2)"),
         (1, Serving, "-@3 [3] (2)"),
         (2, Serving, "2@4 [2] (3)"),
         (3, Serving, "2@4 [2] (3)"),
-        // Nobody can take over: it goes on until it is gone.
+        // No replica can take over, so the leader stays until it is fenced.
         (3, Leaving, "2@4 [2] (3)"),
         (2, Leaving, "2@4 [2] (3)"),
         (2, Fenced, "-@5 [2] (3)"),
@@ -128,12 +128,13 @@ fn a_replica_that_lost_records_counts_no_more_unless_it_is_the_last() {
         assert_eq!(reply, Reply::Noted);
         cluster.told()
     };
-    assert_eq!(report(&mut cluster, 1, -1), "1@0 [1 2 3] ()", "an older process is not meant");
+    assert_eq!(report(&mut cluster, 1, -1), "1@0 [1 2 3] ()", "a stale broker epoch is ignored");
     assert_eq!(report(&mut cluster, 1, 0), "2@1 [2 3] ()");
-    // What a follower said of its disk is void, so a new epoch begins although the leader stays.
-    assert_eq!(report(&mut cluster, 1, 0), "2@2 [2 3] ()", "it could have joined");
+    // The follower's progress reports are void, so the leader epoch is bumped although the leader
+    // stays.
+    assert_eq!(report(&mut cluster, 1, 0), "2@2 [2 3] ()", "the replica might have been about to join the ISR");
     assert_eq!(report(&mut cluster, 3, 0), "2@3 [2] ()");
-    assert_eq!(report(&mut cluster, 2, 0), "2@3 [2] ()", "nobody else has what is left");
+    assert_eq!(report(&mut cluster, 2, 0), "2@3 [2] ()", "the last in-sync replica stays");
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn who_wants_to_stop_hands_over_first() {
     assert_eq!(cluster.told(), "2@1 [2 3] ()");
     cluster.set(2, BrokerState::Leaving);
     cluster.set(3, BrokerState::Leaving);
-    assert_eq!(cluster.told(), "3@2 [3] ()", "the last one leads until it is gone");
+    assert_eq!(cluster.told(), "3@2 [3] ()", "the last replica leads until it is fenced");
     // A follower returns, catches up and takes over at once.
     cluster.set(1, BrokerState::Fenced);
     cluster.join(1);
@@ -167,13 +168,14 @@ fn a_registration_is_fenced_and_ends_the_one_before() {
     let stale =
         Command::SetBrokerState { broker: broker(1), epoch: before, state: BrokerState::Serving };
     assert_eq!(cluster.run(stale), Reply::Noted);
-    assert_eq!(cluster.image.version(), version, "the old process is gone");
+    assert_eq!(cluster.image.version(), version, "the stale broker epoch is ignored");
 }
 
 #[test]
 fn another_disk_or_a_lost_log_leaves_every_set() {
     let other = |id: i32| BrokerRecord { directory: [99; 16], ..registration(id) };
-    // Who registers anew and what it lost │ what follows, where broker 1 is the last member │ where it is one of two
+    // Cases: (reported loss, whether the disk is new, expected state). Broker 1 is the last ISR
+    // member.
     let here = |cluster: &Cluster| Lost::Logs(vec![cluster.first().0]);
     type Case = (fn(&Cluster) -> Lost, bool, &'static str);
     let elsewhere = |_: &Cluster| {
@@ -210,17 +212,17 @@ fn another_disk_or_a_lost_log_leaves_every_set() {
     }
 }
 
-/// A directory remembers its last registration, so a copy from before the broker's last start is known by the older one.
+/// A directory stores its last broker epoch, so an outdated copy is detected by its older epoch.
 #[test]
 fn a_copy_from_before_the_last_start_leaves_every_set_that_others_could_fill() {
-    // The level of formats │ how many registrations ago the copy was made │ replicas │ what follows
+    // (format level, age of the copy in registrations, replicas, expected leader and ISR)
     let cases: [(i16, usize, &[i32], &str); 6] = [
         (2, 0, &[1, 2], "1 [1]"),
         (2, 1, &[1, 2], "- []"),
         (2, 2, &[1, 2], "- []"),
-        // Nobody has what the copy lacks.
+        // No other replica has the missing records.
         (2, 2, &[1], "1 [1]"),
-        // Nothing is remembered, and nothing is held against anybody.
+        // Format level 1 does not record registrations, so outdated copies are not detected.
         (1, 1, &[1, 2], "1 [1]"),
         (1, 2, &[1, 2], "1 [1]"),
     ];
@@ -314,7 +316,7 @@ fn a_leader_changes_its_set_only_as_it_is() {
     assert_eq!(
         refused(cluster.alter_sets(request)).0,
         E::IneligibleReplica,
-        "it started again since"
+        "the broker has restarted since"
     );
     assert_eq!(cluster.image.version(), version);
 
@@ -322,7 +324,7 @@ fn a_leader_changes_its_set_only_as_it_is() {
     request.changes[0].in_sync[1].1 = -1;
     cluster.alter_sets(request).unwrap();
     assert_eq!(cluster.told(), "1@0 [1 2] ()");
-    // The leader of before is told that its time is over.
+    // A request from the previous leader is fenced.
     let late = cluster.request(&[1]);
     cluster.set(1, BrokerState::Fenced);
     cluster.set(1, BrokerState::Serving);
@@ -349,11 +351,11 @@ fn leaders_are_elected_by_preference_or_by_hand() {
     cluster.set(1, BrokerState::Fenced);
     assert_eq!(refused(cluster.elect(Election::Unclean)).0, E::EligibleLeadersNotAvailable);
     cluster.set(2, BrokerState::Serving);
-    assert_eq!(cluster.told(), "-@3 [1] ()", "never by itself");
+    assert_eq!(cluster.told(), "-@3 [1] ()", "no unclean election happens automatically");
     cluster.elect(Election::Unclean).unwrap();
     assert_eq!(cluster.told(), "2@4 [2] ()");
     cluster.set(1, BrokerState::Serving);
-    assert_eq!(cluster.told(), "2@4 [2] ()", "what it had is no longer what was committed");
+    assert_eq!(cluster.told(), "2@4 [2] ()", "the old leader's log is no longer authoritative");
 }
 
 #[test]
@@ -368,9 +370,9 @@ fn a_topic_may_prefer_a_leader_that_has_lost_records_to_none() {
     cluster.alter(topic("t"), &[(Set, unclean, Some("true"))]).unwrap();
     assert_eq!(cluster.told(), "2@2 [2] ()");
     cluster.set(1, BrokerState::Serving);
-    assert_eq!(cluster.told(), "2@2 [2] ()", "what it had is no longer what was committed");
+    assert_eq!(cluster.told(), "2@2 [2] ()", "the old leader's log is no longer authoritative");
     cluster.set(2, BrokerState::Fenced);
-    assert_eq!(cluster.told(), "1@3 [1] ()", "by itself");
+    assert_eq!(cluster.told(), "1@3 [1] ()", "the election is automatic");
 
     cluster.alter(topic("t"), &[(Delete, unclean, None)]).unwrap();
     cluster.set(1, BrokerState::Fenced);
@@ -393,14 +395,14 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync() {
         let numbers = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect::<Vec<_>>();
         (numbers(&it.replicas), numbers(&it.target), numbers(&it.adding))
     };
-    // A request of which nobody knows what became is repeated.
+    // A request with an unknown outcome may be retried.
     for _ in 0..2 {
         cluster.reassign(Some(&[3, 4, 2])).unwrap();
         assert_eq!(lists(&cluster), (vec![1, 2, 3, 4], vec![3, 4, 2], vec![3, 4]));
     }
     assert_eq!(cluster.first().1.in_sync_min(3), 2, "new replicas do not count yet");
     cluster.alter_sets(cluster.request(&[1, 2, 3])).unwrap();
-    // Another target: those that it does not name go at once.
+    // Changing the target immediately removes added replicas that are no longer in it.
     cluster.reassign(Some(&[4, 5])).unwrap();
     assert_eq!(lists(&cluster), (vec![1, 2, 4, 5], vec![4, 5], vec![4, 5]));
     assert_eq!(cluster.told(), "1@1 [1 2] ()");
@@ -415,14 +417,14 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync() {
     assert_eq!(lists(&cluster), (vec![4, 5], vec![], vec![]));
     assert_eq!(cluster.first().1.leader, Some(broker(4)));
 
-    // Only new replicas are in sync: giving up would leave nobody with the records.
+    // Only new replicas are in sync, so cancelling would lose the records.
     cluster.reassign(Some(&[1, 2])).unwrap();
     cluster.alter_sets(cluster.request(&[4, 5, 1])).unwrap();
     cluster.set(4, BrokerState::Fenced);
     cluster.set(5, BrokerState::Fenced);
     assert_eq!(refused(cluster.reassign(None)).0, E::InvalidReplicaAssignment);
 
-    // An order of its own, without a move.
+    // Reordering the replicas moves no data.
     let mut cluster = Cluster::with(2, &[1, 2], "1");
     cluster.reassign(Some(&[2, 1])).unwrap();
     assert_eq!(
@@ -459,7 +461,7 @@ fn a_broker_is_forgotten_when_nothing_hangs_on_it() {
         message.contains("last that has every committed record of 1 partition(s)"),
         "{message}"
     );
-    // It comes back as somebody new.
+    // The broker returns as a new broker.
     cluster.join(2);
     assert_eq!(cluster.told(), "-@1 [1] ()");
 }
@@ -468,7 +470,7 @@ fn a_broker_is_forgotten_when_nothing_hangs_on_it() {
 fn one_minimum_counts_in_the_whole_cluster() {
     let mut cluster = Cluster::with(3, &[1, 2, 3], "3");
     let default = cluster.image.configs(&Resource::BrokerDefault).unwrap();
-    assert_eq!(default["min.insync.replicas"], "1", "brokers' own files do not count");
+    assert_eq!(default["min.insync.replicas"], "1", "per-broker files do not set the default");
     let set = |value| [(OperationKind::Set, "min.insync.replicas", Some(value))];
     let one = refused(cluster.alter(ConfigTarget::Broker("1".into()), &set("2")));
     assert_eq!(one.0, ErrorCode::InvalidConfig);
@@ -479,7 +481,7 @@ fn one_minimum_counts_in_the_whole_cluster() {
     cluster.set(3, BrokerState::Fenced);
     assert_eq!(cluster.told(), "1@0 [1 2] (3)");
     cluster.alter(topic("t"), &set("2")).unwrap();
-    assert_eq!(cluster.told(), "1@0 [1 2] ()", "from now on records are committed without it");
+    assert_eq!(cluster.told(), "1@0 [1 2] ()", "records now commit without broker 3");
     cluster.alter(topic("t"), &set("3")).unwrap();
     cluster.set(2, BrokerState::Fenced);
     assert_eq!(cluster.told(), "1@0 [1] (2)");
@@ -492,7 +494,8 @@ fn one_minimum_counts_in_the_whole_cluster() {
 
 #[test]
 fn replicas_are_spread_over_racks_and_only_on_brokers_that_serve() {
-    // Racks of the brokers from 1 on │ replicas │ the most and fewest leaders of 60 │ replicas
+    // (rack of each broker, replication factor, expected (leaders, replicas) per broker for 60
+    // partitions)
     let cases: [(&[&str], i16, (usize, usize)); 5] = [
         (&["a", "b", "c"], 3, (20, 60)),
         (&["a", "a", "b", "b", "c", "c"], 3, (10, 30)),
@@ -567,7 +570,8 @@ fn a_topic_by_hand_needs_one_broker_that_serves() {
     assert!(message.contains("fenced or in controlled shutdown"), "{message}");
 }
 
-/// A broker with all its leaderships is lost: one decision, well below what clients notice.
+/// Losing a broker moves all its leaderships in one decision, small enough that clients barely
+/// notice.
 #[test]
 fn ten_thousand_partitions_are_led_anew_in_one_decision() {
     let mut cluster = Cluster::of(3);

@@ -1,4 +1,4 @@
-//! Settings of topics and brokers.
+//! Tests changes to topic and broker configs.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn lists_are_appended_to_and_subtracted_from() {
     use OperationKind::{Append, Delete, Set, Subtract};
     let mut cluster = Cluster::of(1);
     cluster.create(named("t", 1, 1)).unwrap();
-    // operation │ value │ what the topic has then, as Kafka 4.3.1 answers the same steps
+    // (operation, operand, resulting value); Kafka 4.3.1 gives the same results.
     let steps = [
         (Append, Some("compact"), Some("delete,compact")),
         (Append, Some("compact"), Some("delete,compact")),

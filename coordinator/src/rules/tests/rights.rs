@@ -1,4 +1,4 @@
-//! Rules about who may do what, quotas, and the key by which brokers know each other.
+//! Tests for ACLs, quotas and the inter-broker key.
 
 use metadata::acl::{Acl, AclFilter, Entry, Operation, Pattern, Permission, ResourceType};
 use metadata::quota::{Amount, Entity, Named, QuotaKey};
@@ -75,7 +75,7 @@ fn rules_that_could_never_count_are_refused() {
     );
 }
 
-/// `user=alice client-id=* ` and what changes, as a request has it.
+/// Builds a request that changes one quota of `entity`.
 fn quota(entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) -> AlterQuotas {
     let owned = |(kind, name): &(&str, Option<&str>)| ((*kind).to_owned(), name.map(str::to_owned));
     AlterQuotas {

@@ -1,7 +1,7 @@
-//! Random schedules: whatever brokers, leaders and operators do, after every step the sets agree and nothing that was
-//! committed can be lost without somebody having asked for it.
+//! Runs random schedules of broker, leader and operator actions. After every step the replica sets
+//! must be consistent, and no committed record may be lost unless that was requested.
 //!
-//! Beside the image runs a model of the brokers' disks: which records each of them has of each partition.
+//! A model of the brokers' disks tracks which records each broker has for each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,18 +13,19 @@ use super::*;
 const BROKERS: i32 = 5;
 const STEPS: usize = 120;
 
-/// Records are numbers that are never used twice.
+/// Records are modeled as unique numbers.
 type Records = BTreeSet<u32>;
 
 struct Model {
     cluster: Cluster,
     dice: Seed,
-    /// What lies on each broker's disk.
+    /// The records on each broker's disk.
     disks: BTreeMap<(i32, TopicPartition), Records>,
     committed: BTreeMap<TopicPartition, Records>,
-    /// The directory a broker will register with, and whether what it had is gone and the controller not told yet.
+    /// Each broker's directory id, and whether it has lost its data without the controller being
+    /// informed.
     directories: BTreeMap<i32, (u8, bool)>,
-    /// Who led in which epoch.
+    /// The leader of each partition and epoch.
     led: BTreeMap<(TopicPartition, LeaderEpoch), BrokerId>,
     next: u32,
 }
@@ -82,10 +83,10 @@ impl Model {
         }
     }
 
-    /// The leader takes a record, which is committed if enough are in sync.
+    /// Appends a record on the leader. It commits if the ISR meets the minimum.
     fn produce(&mut self) -> String {
         let (id, partition) = self.partition();
-        let Some(leader) = partition.leader else { return format!("nobody leads {id}") };
+        let Some(leader) = partition.leader else { return format!("{id} has no leader") };
         self.next += 1;
         let min = self.cluster.image.topic(id.topic).map_or(1, |topic| {
             let draft = Draft::new(&self.cluster.rules, &self.cluster.image, 0);
@@ -102,10 +103,10 @@ impl Model {
         format!("{id}: record {} (committed: {committed})", self.next)
     }
 
-    /// A leader lets a replica go, or copies its log to another one and takes it in.
+    /// The leader removes a replica from the ISR, or replicates to one and adds it.
     fn alter_set(&mut self) -> String {
         let (id, partition) = self.partition();
-        let Some(leader) = partition.leader else { return format!("nobody leads {id}") };
+        let Some(leader) = partition.leader else { return format!("{id} has no leader") };
         let place = self.roll(partition.replicas.len());
         let other = partition.replicas[place];
         let mut members = partition.in_sync.to_vec();
@@ -138,7 +139,7 @@ impl Model {
 
     fn change_state(&mut self, state: BrokerState) -> String {
         let id = self.broker();
-        // A process whose disk was taken away cannot serve before it has registered again.
+        // A broker that lost its disk must register again before it can be unfenced.
         if state == BrokerState::Fenced || !self.directories[&id].1 {
             self.cluster.set(id, state);
         }
@@ -199,9 +200,9 @@ impl Model {
             let old = before.partition(id.topic, id.index).expect("no topic is deleted here");
             ensure(
                 it.leader_epoch >= old.leader_epoch && it.partition_epoch >= old.partition_epoch,
-                "an epoch fell",
+                "an epoch decreased",
             )?;
-            ensure(*old == it || it.partition_epoch > old.partition_epoch, "a silent change")?;
+            ensure(*old == it || it.partition_epoch > old.partition_epoch, "a change without a partition epoch bump")?;
             if let Some(leader) = it.leader {
                 let first = self.led.entry((id, it.leader_epoch)).or_insert(leader);
                 ensure(*first == leader, "two leaders of one epoch")?;
@@ -209,27 +210,27 @@ impl Model {
                 ensure(draft.state(leader) != BrokerState::Fenced, "a leader that is fenced")?;
             }
             let held = |list: &[BrokerId]| list.iter().all(|it_| it.replicas.contains(it_));
-            ensure(held(&it.in_sync) && held(&it.eligible), "a set beyond the replicas")?;
+            ensure(held(&it.in_sync) && held(&it.eligible), "the ISR or eligible set contains a non-replica")?;
             let fenced = it.in_sync.iter().any(|it| draft.state(*it) == BrokerState::Fenced);
             ensure(!fenced || it.in_sync.len() == 1, "a fenced member that is not the last")?;
             let topic = image.topic(id.topic).expect("it was just listed");
             let min = it.in_sync_min(draft.configured_min(topic));
             ensure(
                 it.in_sync.len() < min || it.eligible.is_empty(),
-                "eligible replicas beside a set that commits",
+                "eligible replicas exist although the ISR meets the minimum",
             )?;
             let none = Records::new();
             let committed = self.committed.get(&id).unwrap_or(&none);
             for member in it.in_sync.iter().chain(&it.eligible) {
                 let (_, lost) = self.directories[&member.get()];
                 let log = self.disks.get(&(member.get(), id)).unwrap_or(&none);
-                ensure(lost || log.is_superset(committed), "a member without a committed record")?;
+                ensure(lost || log.is_superset(committed), "an ISR or eligible replica lacks a committed record")?;
             }
         }
         for broker in image.brokers() {
             let old = before.broker(broker.broker).map_or(0, |it| it.epoch);
             if broker.epoch < old {
-                return Err(format!("the epoch of a broker fell: {broker:?}"));
+                return Err(format!("a broker epoch decreased: {broker:?}"));
             }
         }
         Ok(())

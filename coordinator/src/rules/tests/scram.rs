@@ -1,4 +1,4 @@
-//! Credentials change as Kafka changes them: a user's all together or none.
+//! Tests SCRAM credential changes. As in Kafka, each user's changes are atomic.
 
 use metadata::scram::{ScramCredential, ScramMechanism, SecretBytes};
 
@@ -45,7 +45,7 @@ fn users_come_change_and_go() {
     assert_eq!(alter(&mut cluster, &[("alice", 1)], &[("bob", 1, 5000)]).len(), 2);
     assert!(cluster.image.scram("alice", ScramMechanism::Sha256).is_none());
     assert!(cluster.image.scram("alice", ScramMechanism::Sha512).is_some());
-    assert_eq!(cluster.image.decoy_key().cloned(), decoy_key, "it stays what it was");
+    assert_eq!(cluster.image.decoy_key().cloned(), decoy_key, "the decoy key is unchanged");
     let restored = Image::restore(cluster.image.version(), &cluster.image.snapshot()).unwrap();
     assert_eq!(restored, cluster.image);
 }
@@ -69,6 +69,6 @@ fn what_breaks_the_rules_changes_nothing() {
     assert_eq!(
         code(&[], &[("a", 1, 4096), ("a", 2, 1)]),
         Some(ErrorCode::UnacceptableCredential),
-        "one change of a user is refused with the other"
+        "one invalid change rejects all changes for the user"
     );
 }

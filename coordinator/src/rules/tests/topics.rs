@@ -1,4 +1,4 @@
-//! Topics: created, grown, deleted.
+//! Tests topic creation, partition increases and deletion.
 
 use super::*;
 
@@ -138,7 +138,7 @@ fn topics_are_refused_as_kafka_refuses_them() {
     let before = cluster.image.clone();
     for (topic, code, message) in cases {
         assert_eq!(refused(cluster.create(topic)), (code, message.to_owned()));
-        assert_eq!(cluster.image, before, "a refusal left a trace");
+        assert_eq!(cluster.image, before, "a rejected command changed the image");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands in bytes.
+//! The binary encoding of commands.
 
 use super::super::{
     AddPartitions, AlterConfigs, AlterInSync, AlterQuotas, AlterScram, Command, ConfigOperation,
@@ -8,19 +8,20 @@ use super::super::{
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 use crate::record::{BrokerRecord, MemberKey};
 
-/// The command that was added last.
+/// The highest command kind.
 const NEWEST: u8 = 23;
 
 impl Command {
-    /// Appends the command's bytes.
+    /// Appends the encoded command to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode(self, out);
     }
 
-    /// Reads one command that fills `bytes` exactly.
+    /// Decodes one command that occupies all of `bytes`.
     ///
     /// # Errors
-    /// [`DecodeError`].
+    /// Fails if the input is too long, truncated, malformed, has trailing bytes, or has an unknown
+    /// kind or version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode(bytes, NEWEST)
     }
@@ -100,7 +101,7 @@ structs! {
     AlterQuotas { entity, changes }
 }
 
-/// As a broker says it of itself: what the controller alone knows is not in it.
+/// Encodes a registration request, which omits the controller-only `served` field.
 impl Field for BrokerRecord {
     fn put(&self, out: &mut Vec<u8>) {
         let Self { broker, directory, endpoints, rack, epoch, state, served: _ } = self;

@@ -1,23 +1,24 @@
-//! Replies in bytes.
+//! The binary encoding of replies.
 
 use std::ops::Range;
 
 use super::super::{CreatedTopic, InSyncState, Refusal, Reply};
 use super::{DecodeError, Field, Fields, decode, encode, structs, variants};
 
-/// The reply that was added last.
+/// The highest reply kind.
 const NEWEST: u8 = 22;
 
 impl Reply {
-    /// Appends the reply's bytes.
+    /// Appends the encoded reply to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         encode(self, out);
     }
 
-    /// Reads one reply that fills `bytes` exactly.
+    /// Decodes one reply that occupies all of `bytes`.
     ///
     /// # Errors
-    /// [`DecodeError`].
+    /// Fails if the input is too long, truncated, malformed, has trailing bytes, or has an unknown
+    /// kind or version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode(bytes, NEWEST)
     }

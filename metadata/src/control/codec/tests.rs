@@ -1,4 +1,4 @@
-//! Commands and replies survive their bytes, have one form, and foreign bytes are refused in words.
+//! Tests that commands and replies round-trip, have a unique encoding, and reject invalid input.
 
 use std::fmt::Debug;
 
@@ -138,7 +138,7 @@ fn any_command() -> BoxedStrategy<Command> {
         (some(alter_configs()), mode()).prop_map(|(all, mode)| Command::AlterConfigs(all, mode)),
         broker().prop_map(Command::AllocateProducerIds),
         (broker_record(), lost).prop_map(|(broker, lost)| {
-            // What only the controller knows is not in it.
+            // The encoding omits the controller-only `served` field.
             let broker = BrokerRecord { served: 0, ..broker };
             Command::RegisterBroker(Registration { broker, lost })
         }),
@@ -269,7 +269,7 @@ fn what_a_newer_program_sends_is_refused_and_named() {
     assert_eq!(Reply::decode(&[0, 0]), Err(DecodeError::UnknownKind(0)));
     let newer = DecodeError::NewerVersion { kind: 7, version: 1, known: 0 };
     assert_eq!(Command::decode(&[1, 7]), Err(newer));
-    // A list that announces more than follows, and one that is longer than any.
+    // A list whose count exceeds the input, and an input above the size limit.
     let lie = [0, 2, 0x7f, 0xff, 0xff, 0xff, 0, 0];
     assert_eq!(Command::decode(&lie), Err(DecodeError::Truncated("topics")));
     let long = vec![0; COMMAND_BYTES_MAX + 1];

@@ -1,4 +1,4 @@
-//! The sorted map against the standard library's, and against its own clones.
+//! Tests `SortedMap` against `BTreeMap`, and tests that clones are independent.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,11 +1,13 @@
-//! LZ4 as Kafka clients write it: one frame.
+//! LZ4 as Kafka clients write it: a single frame.
 //!
 //! ```text
 //! magic 0x184D2204 │ FLG BD [content size 8] [dictionary 4] HC │ { size block [checksum 4] } │ 0 │ [checksum 4]
 //!           4        1   1                                  1      4                           4
 //! ```
-//! Little-endian; checksums are xxHash32. Frames are read here and only their blocks by the library, whose frame reader
-//! ends without an error after the first of several frames and at some cuts, and holds two whole blocks beside the output.
+//! Integers are little-endian; checksums are xxHash32. This module parses the frame and uses the
+//! library only for blocks. The library's frame reader stops without an error after the first of
+//! several frames and on some truncated inputs, and it buffers two whole blocks in addition to the
+//! output.
 
 use std::io::{self, Write};
 
@@ -23,17 +25,17 @@ const BLOCK_CHECKSUM: u8 = 0x10;
 const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
 const DICTIONARY: u8 = 0x01;
-/// The top bit of a block's size: it is stored, not compressed.
+/// The top bit of a block's size field: set if the block is uncompressed.
 const STORED: u32 = 1 << 31;
-/// How far back a block may refer.
+/// The maximum match distance, in bytes.
 const WINDOW_BYTES: usize = 64 * 1024;
-/// No byte of a block stands for more: 255 in a run's length.
+/// The maximum expansion of one input byte: each length byte adds at most 255 to a run.
 const RATIO_MAX: usize = 255;
 
-/// A frame that is whole and alone, as far as its outside says.
+/// A structurally complete frame with no trailing bytes. Block contents are not yet validated.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Frame<'a> {
-    /// Blocks refer to their predecessors; Java's reader refuses such frames.
+    /// Whether blocks may refer to earlier blocks. Java's reader rejects such frames.
     pub(super) linked_blocks: bool,
     block_checksums: bool,
     block_bytes_max: usize,
@@ -50,7 +52,8 @@ struct Block<'a> {
     checksum: Option<u32>,
 }
 
-/// Walks the frame's blocks by their sizes, and proves that it is whole and alone.
+/// Parses the frame header and block sizes, checking that the frame is complete and has no trailing
+/// bytes.
 pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
     let cut = || DecompressError::Truncated;
     let (magic, rest) = input.split_first_chunk::<4>().ok_or_else(cut)?;
@@ -64,7 +67,7 @@ pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
     if flags & DICTIONARY != 0 {
         return Err(DecompressError::Unsupported("lz4 dictionary"));
     }
-    // 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
+    // Values 4 to 7 mean 64 KiB, 256 KiB, 1 MiB and 4 MiB.
     let block_bytes_max = match descriptor >> 4 & 7 {
         size @ 4..=7 => 1_usize << (8 + 2 * size),
         _ => return Err(DecompressError::Corrupt("lz4 block size")),
@@ -88,7 +91,7 @@ pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
         after = next;
     }
     frame.blocks = &rest[..rest.len() - after.len()];
-    // Behind the end mark.
+    // Skip the end mark.
     let mut rest = &after[4..];
     if flags & CONTENT_CHECKSUM != 0 {
         let (checksum, after) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
@@ -102,7 +105,7 @@ pub(super) fn scan(input: &[u8]) -> Result<Frame<'_>, DecompressError> {
 }
 
 impl<'a> Frame<'a> {
-    /// Takes a block off the front of `bytes`; `None` at the end mark.
+    /// Splits the next block off `bytes`. Returns `None` at the end mark.
     fn block(&self, bytes: &'a [u8]) -> Result<Option<(Block<'a>, &'a [u8])>, DecompressError> {
         let cut = || DecompressError::Truncated;
         let (size, rest) = bytes.split_first_chunk::<4>().ok_or_else(cut)?;
@@ -124,7 +127,7 @@ impl<'a> Frame<'a> {
         Ok(Some((Block { stored: size & STORED != 0, bytes, checksum }, rest)))
     }
 
-    /// Appends what a block stands for.
+    /// Decompresses `block` and appends the result to `output`.
     fn unpack(
         &self,
         block: &Block<'_>,
@@ -174,7 +177,7 @@ pub(super) fn decompress(
     output: &mut Vec<u8>,
 ) -> Result<(), DecompressError> {
     let frame = scan(input)?;
-    // A claim, good enough to refuse by but not to reserve by.
+    // The declared size is untrusted: use it to reject early, but not to preallocate.
     if frame.content_size.is_some_and(|size| size > limit_bytes as u64) {
         return Err(DecompressError::TooLarge { limit_bytes });
     }
@@ -209,7 +212,7 @@ pub(in crate::batch) fn repair_header_checksum(frame: &mut [u8]) {
 }
 
 pub(super) fn compress(input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
-    // FLG 0x60 and BD 0x40: what librdkafka writes and Java's reader takes.
+    // FLG 0x60 and BD 0x40 match what librdkafka writes and what Java's reader accepts.
     let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
     let mut encoder = FrameEncoder::with_frame_info(frame, output);
     encoder.write_all(input)?;

@@ -1,11 +1,11 @@
-//! Snappy as Kafka clients write it: one raw block, or the Java library's chain of blocks.
+//! Snappy as Kafka clients write it: one raw block, or the Java library's sequence of blocks.
 //!
 //! ```text
 //! raw     one snappy block                                    librdkafka, franz-go
 //! framed  "\x82SNAPPY\0" version compatible { length block }  Java, Python, Go
 //!          8 bytes       i32     i32          u32, all big-endian
 //! ```
-//! A framed stream may start again in its middle, which is how two are joined.
+//! The header may reappear inside a framed stream when two streams are concatenated.
 
 use std::io;
 
@@ -15,9 +15,10 @@ use super::{DecompressError, grow};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const FRAME_HEADER_BYTES: usize = 16;
-/// What the Java library puts into one block.
+/// The uncompressed block size that the Java library uses.
 const BLOCK_BYTES: usize = 32 * 1024;
-/// No snappy element of three bytes yields more than 64, nor one of two more than 11.
+/// The maximum compression ratio: a three-byte snappy element yields at most 64 bytes, and a
+/// two-byte element at most 11.
 const RATIO_MAX: usize = 22;
 
 pub(super) fn decompress(
@@ -48,7 +49,7 @@ pub(super) fn decompress(
 
 pub(super) fn compress(input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
     output.extend_from_slice(MAGIC);
-    // The version of the framing, and the oldest version that can read it.
+    // The framing version and the minimum compatible version.
     output.extend_from_slice(&1_i32.to_be_bytes());
     output.extend_from_slice(&1_i32.to_be_bytes());
     let mut encoder = Encoder::new();
@@ -63,10 +64,11 @@ pub(super) fn compress(input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Appends one raw block.
+/// Decompresses one raw block and appends the result to `output`.
 fn block(input: &[u8], limit_bytes: usize, output: &mut Vec<u8>) -> Result<(), DecompressError> {
     let corrupt = |_cause| DecompressError::Corrupt("snappy block");
-    // A claim: believed only if these bytes could yield so much, and the limit allows it.
+    // The declared length is untrusted: accept it only if it is within the limit and the maximum
+    // compression ratio.
     let claimed = decompress_len(input).map_err(corrupt)?;
     if claimed > limit_bytes.saturating_sub(output.len()) {
         return Err(DecompressError::TooLarge { limit_bytes });

@@ -1,4 +1,5 @@
-//! The codecs: round trips, foreign framings, cuts, lies and bombs.
+//! Codec tests: round trips, other clients' framings, truncation, false lengths and decompression
+//! bombs.
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
@@ -8,7 +9,7 @@ use super::*;
 const CODECS: [Compression; 4] =
     [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// Text that compresses, with a seed so that blocks differ.
+/// Generates compressible text with pseudo-random content, so that blocks differ.
 fn text(bytes: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes + 64);
     let mut state = 7_u64;
@@ -96,15 +97,15 @@ fn no_cut_goes_unseen() {
     for codec in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
         let whole = packed(codec, &input);
         for cut in 0..whole.len() {
-            let error = decompress(codec, &whole[..cut], 10_000).expect_err("a cut is an error");
+            let error = decompress(codec, &whole[..cut], 10_000).expect_err("truncated input must fail");
             assert!(
                 matches!(error, DecompressError::Truncated | DecompressError::Corrupt(_)),
                 "{codec:?} {cut} {error}"
             );
         }
     }
-    // Framed snappy has no end mark: a cut between blocks is a shorter stream, which the record
-    // count in the batch's header then contradicts. Raw snappy says how long it is.
+    // Framed snappy has no end mark, so truncation between blocks yields a valid shorter stream;
+    // the batch's record count then exposes it. Raw snappy declares its length.
     let raw = snap::raw::Encoder::new().compress_vec(&input).unwrap();
     for cut in 0..raw.len() {
         assert!(decompress(Compression::Snappy, &raw[..cut], 10_000).is_err(), "{cut}");
@@ -122,7 +123,7 @@ fn snappy_is_read_in_every_framing() {
     let raw = snap::raw::Encoder::new().compress_vec(&input).unwrap();
     assert_eq!(decompress(Compression::Snappy, &raw, 100_000).unwrap(), input);
 
-    // Two framed streams joined, the second with its own header.
+    // Two concatenated framed streams, each with its own header.
     let framed = packed(Compression::Snappy, &input);
     let joined = [framed.clone(), framed].concat();
     let twice = decompress(Compression::Snappy, &joined, 200_000).unwrap();
@@ -138,7 +139,7 @@ fn snappy_is_read_in_every_framing() {
 
 #[test]
 fn snappy_claims_are_not_believed() {
-    // 64 MiB, 1 GiB and 4 GiB - 1 as a varint, then next to nothing.
+    // Declared lengths of 64 MiB, 1 GiB and 4 GiB - 1, followed by almost no data.
     let cases: [(&[u8], DecompressError); 4] = [
         (
             &[0x80, 0x80, 0x80, 0x20, 0],
@@ -214,7 +215,7 @@ fn lz4_frames_that_go_on_or_lie_are_refused() {
     }
 }
 
-/// Makes the header's checksum true again.
+/// Recomputes the frame header checksum.
 fn seal_lz4(frame: &mut [u8]) {
     let end = if frame[4] & 0x08 != 0 { 14 } else { 6 };
     frame[end] = (twox_hash::XxHash32::oneshot(0, &frame[4..end]) >> 8) as u8;
@@ -228,7 +229,7 @@ fn lz4_checksums_and_sizes_are_believed_only_if_they_are_true() {
     let good = lz4_with(info.block_checksums(true), &input);
     assert_eq!(decompress(Compression::Lz4, &good, 1_000).unwrap(), input);
     let end = good.len();
-    // Where │ what stands there, and the error once it is false.
+    // (position of the byte to corrupt, expected error)
     let cases = [
         (14, E::Corrupt("lz4 header checksum")),
         (end - 9, E::Corrupt("lz4 block checksum")),
@@ -257,11 +258,11 @@ fn lz4_checksums_and_sizes_are_believed_only_if_they_are_true() {
 
 #[test]
 fn lz4_blocks_stay_inside_their_frame() {
-    // Literals 0, a match of 19 bytes at distance 1: before anything was written.
+    // No literals, then a 19-byte match at distance 1, before any output exists.
     let before_the_start = [0x0f, 1, 0, 0];
     // One literal, then a match at distance 2.
     let before_the_literal = [0x10, b'a', 2, 0, 0];
-    // Distance 0 does not exist; a literal run goes past the block.
+    // A match at the invalid distance 0; a literal run that extends past the block.
     let no_distance = [0x10, b'a', 0, 0, 0];
     let past_the_end = [0xf0, 255, 255, 1, b'a'];
     let blocks: [&[u8]; 4] = [&before_the_start, &before_the_literal, &no_distance, &past_the_end];
@@ -294,7 +295,7 @@ fn we_read_lz4_like_the_library_does() {
 
 #[test]
 fn zstd_windows_above_the_limit_are_refused() {
-    // Window logs: 23 is 8 MiB, 24 is 16 MiB. One raw block of one byte, the last.
+    // Window log 23 is 8 MiB and 24 is 16 MiB. The frame has a single one-byte raw block.
     let frame =
         |window_log: u8| [0x28, 0xb5, 0x2f, 0xfd, 0x00, (window_log - 10) << 3, 0x09, 0, 0, b'x'];
     assert_eq!(decompress(Compression::Zstd, &frame(23), 100).unwrap(), b"x");

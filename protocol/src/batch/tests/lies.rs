@@ -1,4 +1,4 @@
-//! Every lie a batch can tell, and the error it earns: rules S11, S12 and S13.
+//! Tests that each kind of malformed batch yields the right error (rules S11, S12 and S13).
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn put(bytes: &mut [u8], at: usize, with: &[u8]) {
     bytes[at..at + with.len()].copy_from_slice(with);
 }
 
-/// Replaces the record section and makes length and checksum true again.
+/// Builds a batch with the given record section and a valid length and checksum.
 fn with_section(section: &[u8], record_count: i32) -> Vec<u8> {
     let mut bytes = bytes_of(&three_records(Compression::None));
     bytes.truncate(HEADER_BYTES);
@@ -30,7 +30,7 @@ fn every_lie_in_a_header_has_its_error() {
     let attributes = |bits: i16| E::Attributes { attributes: bits };
     let count = |last_offset_delta, record_count| E::Count { last_offset_delta, record_count };
     let length = |declared_bytes| E::Length { declared_bytes, actual_bytes: size };
-    // what is changed │ how │ whether the checksum is made true again │ error │ code
+    // (name, mutation, whether to recompute the checksum, expected error, expected code)
     let cases: [(&str, Change, bool, BatchError, ErrorCode); 38] = [
         ("nothing", |b| b.clear(), false, E::Short { actual_bytes: 0 }, C::InvalidRecord),
         ("16 bytes", |b| b.truncate(16), false, E::Short { actual_bytes: 16 }, C::InvalidRecord),
@@ -246,11 +246,12 @@ fn every_lie_in_a_record_has_its_error() {
     ];
     for (name, section, count, index, fault) in cases {
         let bytes = with_section(section, count);
-        let batch = RawBatch(&bytes).check_produced().expect("only a record lies");
+        let batch = RawBatch(&bytes).check_produced().expect("the batch header is valid");
         let error = RecordError { index, fault };
         assert_eq!(batch.walk(), Err(error), "{name}");
         assert_eq!(error.code(), ErrorCode::InvalidRecord);
-        // Reading knows no order of offsets and no smallest length, but stays inside all the same.
+        // The record iterator checks neither offset order nor the minimum length, but must still
+        // stay in bounds.
         let last = batch.records().last();
         match fault {
             F::OffsetDelta => {}
@@ -269,7 +270,7 @@ fn the_smallest_record_is_no_lie() {
     assert_eq!((record.key, record.value, record.headers.len()), (None, None, 0));
 }
 
-/// What a walk must find, by the slower way through the records.
+/// Computes the expected `walk` result with the slower record iterator.
 fn walk_by_records(batch: &CheckedBatch<'_>) -> Option<Walk> {
     let records: Vec<_> = batch.records().collect::<Result<_, _>>().ok()?;
     let in_order = records.iter().zip(0_i64..).all(|(record, place)| record.offset == place);
@@ -286,8 +287,8 @@ fn walk_by_records(batch: &CheckedBatch<'_>) -> Option<Walk> {
 
 #[test]
 fn no_change_of_any_byte_gets_past_the_quick_reader() {
-    // Lengths of one, two and three bytes, with and without keys, deltas of one to three bytes;
-    // the last record keeps the others away from the end, where the careful reader takes over.
+    // Covers lengths and deltas of one to three bytes, with and without keys. The last record pads
+    // the batch, because the slow path handles records near the end.
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(Some(b"key"), Some(b"v"), &[], NOW).unwrap();
     builder.append(None, Some(&[1; 100]), &[], NOW + 100).unwrap();
@@ -298,7 +299,7 @@ fn no_change_of_any_byte_gets_past_the_quick_reader() {
     let good = bytes_of(&builder);
     let long_value = good.windows(100).rposition(|it| it == [3; 100]).unwrap();
     for at in HEADER_BYTES..good.len() {
-        // Inside the long value every byte is like its neighbour.
+        // Skip the interior of the long value, where all bytes are equivalent.
         if (long_value - 8_000..long_value).contains(&at) {
             continue;
         }
@@ -323,7 +324,7 @@ fn a_walk_follows_offset_deltas_of_every_length() {
     assert_eq!(batch.walk().ok(), walk_by_records(&batch));
     assert_eq!(batch.walk().unwrap().max_timestamp_delta, 19_998);
 
-    // One record away at every place where the delta's length changes, and a false one instead.
+    // Corrupt the offset delta on both sides of each varint length boundary.
     for place in [0, 63, 64, 127, 128, 8_191, 8_192, 19_990] {
         let mut builder = BatchBuilder::new(Compression::None);
         for _ in 0..place {

@@ -1,4 +1,5 @@
-//! The same records through another implementation, in both directions and every codec.
+//! Cross-checks batch encoding and decoding against the `kafka-protocol` crate (the oracle) for
+//! every codec.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::StrBytes;
@@ -43,7 +44,7 @@ fn oracle_record(made: &Made, index: usize, stamp: ProducerStamp) -> oracle::Rec
     record
 }
 
-/// Header keys once each: the oracle keeps them in a map.
+/// Removes duplicate header keys, because the oracle stores headers in a map.
 fn with_unique_headers(mut made: Vec<Made>) -> Vec<Made> {
     for record in &mut made {
         record.headers.sort();
@@ -101,7 +102,7 @@ proptest! {
         let walk = batch.walk_decompressed(&section).unwrap();
         prop_assert_eq!(walk.max_timestamp, made.iter().map(|it| it.timestamp).max().unwrap());
 
-        // Written again by us, the records are the same bytes.
+        // Re-encoding with `BatchBuilder` must produce the same record bytes.
         let mut again = build_made(Compression::None, &made);
         again.set_producer(stamp().id, stamp().epoch, 1_000).set_transactional();
         let again = bytes_of(&again);

@@ -1,4 +1,4 @@
-//! Whatever is taken out of a batch, what is left reads as before.
+//! Tests that filtering a batch leaves the retained records unchanged.
 
 use super::*;
 use crate::batch::RawBatch;
@@ -11,7 +11,7 @@ use crate::offset::Offset;
 
 const HORIZON: i64 = 1_800_000_000_000;
 
-/// What must stay of a record.
+/// The record fields that filtering must preserve.
 type Seen = (i64, i64, Option<Vec<u8>>, Option<Vec<u8>>, usize);
 
 fn batch(codec: Compression) -> Vec<u8> {
@@ -87,7 +87,7 @@ fn what_stays_reads_as_before() {
                 .collect();
             assert_eq!(seen(&packed), kept, "{name} {codec:?}");
             assert_eq!(batch.record_count() as usize, kept.len(), "{name}");
-            // Its place, its codec and its producer are what they were.
+            // Offsets, codec and producer fields are preserved.
             assert_eq!(batch.base_offset().get(), 1000);
             assert_eq!((batch.offset_count(), batch.compression()), (100, codec));
             let old = RawBatch(&bytes).check().unwrap();

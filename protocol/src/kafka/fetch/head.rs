@@ -1,12 +1,12 @@
-//! The hot path out of a fetch: everything of a response but the record bytes, so that those are sent from where they
-//! lie.
+//! Encodes a Fetch response without its record bytes, so that the records can be sent without
+//! copying.
 //!
 //! ```text
 //! buffer    | head, topic, partition, records length | partition's tags, next partition, length | tags ... |
 //!                                                    ^ cut 0                                    ^ cut 1
 //! on wire   buffer[..cut 0]  records 0  buffer[cut 0..cut 1]  records 1  buffer[cut 1..]
 //! ```
-//! Joined like that, the bytes are those of the declared [`FetchResponse`](super::FetchResponse).
+//! The spliced bytes equal the encoding of [`FetchResponse`](super::FetchResponse).
 
 use super::{NodeEndpoint, PartitionData};
 use crate::error_code::ErrorCode;
@@ -16,12 +16,12 @@ use crate::wire::{
     put_uvarint,
 };
 
-/// What a response says before its topics.
+/// The response fields that precede the topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FetchHead {
-    /// How long the client was held back because of a quota, in milliseconds.
+    /// The time for which the client is throttled because of a quota violation, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What went wrong with the whole request, if anything; from version 7 on.
+    /// The top-level error code; since version 7.
     pub error_code: ErrorCode,
     /// The fetch session, or 0 for none; from version 7 on.
     pub session_id: i32,
@@ -29,9 +29,10 @@ pub struct FetchHead {
     pub topic_count: usize,
 }
 
-/// Writes a fetch response around its records.
+/// Encodes a Fetch response, leaving gaps for the record bytes.
 ///
-/// Topics and partitions must come in the numbers announced; [`FetchWriter::end`] says if they did not.
+/// The caller must write exactly the declared numbers of topics and partitions; otherwise
+/// [`FetchWriter::end`] fails.
 #[derive(Debug)]
 pub struct FetchWriter<'b> {
     into: &'b mut Vec<u8>,
@@ -44,7 +45,7 @@ pub struct FetchWriter<'b> {
 }
 
 impl<'b> FetchWriter<'b> {
-    /// Appends what stands before the topics.
+    /// Appends the fields that precede the topics.
     pub fn begin(
         into: &'b mut Vec<u8>,
         version: Version,
@@ -66,7 +67,7 @@ impl<'b> FetchWriter<'b> {
         })
     }
 
-    /// Begins the next topic: `name` counts before version 13, `topic_id` from then on.
+    /// Starts the next topic. Encodes `name` before version 13 and `topic_id` from then on.
     pub fn topic(
         &mut self,
         name: &str,
@@ -85,8 +86,12 @@ impl<'b> FetchWriter<'b> {
         Ok(())
     }
 
-    /// Appends one partition whose records, so many bytes, travel beside the buffer. Returns the position in the buffer
-    /// at which they belong. `partition.records` is not looked at.
+    /// Appends one partition whose `records_bytes` of record data are sent separately. Returns the
+    /// buffer position at which to splice them in. Ignores `partition.records`.
+    ///
+    /// # Errors
+    /// Fails if the topic already has its declared number of partitions, or a field is set that the
+    /// version lacks.
     pub fn partition(
         &mut self,
         partition: &PartitionData<'_>,
@@ -138,8 +143,11 @@ impl<'b> FetchWriter<'b> {
         Ok(cut)
     }
 
-    /// Appends what stands behind the topics, and returns how many bytes of records belong in between in all.
-    /// The endpoints are sent from version 16 on.
+    /// Appends the fields that follow the topics and returns the total size of the record data in
+    /// bytes. `node_endpoints` is encoded from version 16 on.
+    ///
+    /// # Errors
+    /// Fails if the number of topics or partitions written differs from the declared count.
     pub fn end(mut self, node_endpoints: &[NodeEndpoint<'_>]) -> Result<usize, EncodeError> {
         self.end_topic()?;
         if self.topics != self.announced {
@@ -161,7 +169,7 @@ impl<'b> FetchWriter<'b> {
         Ok(self.records_bytes)
     }
 
-    /// Closes the topic before, if there is one.
+    /// Finishes the previous topic, if any.
     fn end_topic(&mut self) -> Result<(), EncodeError> {
         if self.partitions_left > 0 {
             let announced = self.partitions_left;

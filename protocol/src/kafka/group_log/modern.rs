@@ -6,76 +6,76 @@ use crate::ids::TopicId;
 crate::message! {
     /// A KIP-848 group.
     struct ConsumerGroupMetadataValue {
-        /// Its epoch.
+        /// The group epoch.
         epoch: i32, in 0..;
     } tagged {
-        /// A hash over the topics it reads; 0 if unknown.
+        /// A hash of the subscribed topics' metadata; 0 if unknown.
         0 => metadata_hash: i64, in 0..;
     }
 
-    /// The topics a group reads. Kafka 4.1 and later only delete these.
+    /// The topics that a group subscribes to. Kafka 4.1 and later only delete these records.
     struct ConsumerGroupPartitionMetadataValue<'a> {
         /// One entry for each topic.
         topics: Vec<TopicMetadata<'a>>, in 0.., capped Topics;
     }
 
-    /// One topic as it was when the group last looked.
+    /// A topic's metadata as of the group's last refresh.
     struct TopicMetadata<'a> {
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
-        /// How many partitions it had.
+        /// The partition count.
         num_partitions: i32, in 0..;
-        /// Where its replicas stood.
+        /// The racks of each partition's replicas.
         partition_metadata: Vec<PartitionRacks<'a>>, in 0.., capped Partitions;
     }
 
     /// The racks of one partition.
     struct PartitionRacks<'a> {
-        /// The partition.
+        /// The partition index.
         partition: i32, in 0..;
         /// The racks.
         racks: Vec<&'a str>, in 0..;
     }
 
-    /// A member and what it told of itself.
+    /// A member's metadata and subscription.
     struct ConsumerGroupMemberMetadataValue<'a> {
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         instance_id: Option<&'a str>, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack_id: Option<&'a str>, in 0..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// The topics it reads.
+        /// The topics that the member subscribes to.
         subscribed_topic_names: Vec<&'a str>, in 0.., capped Topics;
-        /// The topics it reads, as a regular expression.
+        /// The member's topic subscription regex.
         subscribed_topic_regex: Option<&'a str>, in 0..;
-        /// How long it may take to give partitions back, in milliseconds.
+        /// The time allowed for revoking partitions, in milliseconds.
         rebalance_timeout_ms: i32 = -1, in 0..;
-        /// The assignor it wants.
+        /// The member's preferred server-side assignor.
         server_assignor: Option<&'a str>, in 0..;
     } tagged {
-        /// What a member of the classic protocol brought along; null for others. What is left out stands for one that
-        /// brought nothing, so null is written.
+        /// The metadata of a classic-protocol member; null for other members. An absent tag means
+        /// empty metadata, so null must be written explicitly.
         0 => classic_member_metadata: Option<ClassicMemberMetadata<'a>> = Some(ClassicMemberMetadata::default()), in 0..;
     }
 
-    /// A member that speaks the classic protocol in a KIP-848 group.
+    /// A classic-protocol member of a KIP-848 group.
     struct ClassicMemberMetadata<'a> {
-        /// A member that is silent for longer is dead, in milliseconds.
+        /// The session timeout, in milliseconds.
         session_timeout_ms: i32, in 0..;
-        /// The protocols it knows.
+        /// The protocols that the member supports.
         supported_protocols: Vec<ClassicProtocol<'a>>, in 0..;
     }
 
     /// One protocol of a classic member.
     struct ClassicProtocol<'a> {
-        /// Its name.
+        /// The name.
         name: &'a str, in 0..;
-        /// What the member sent for it.
+        /// The member's metadata for this protocol.
         metadata: &'a [u8], in 0..;
     }
 
@@ -84,56 +84,57 @@ crate::message! {
         /// The epoch.
         assignment_epoch: i32, in 0..;
     } tagged {
-        /// When it was worked out, in milliseconds.
+        /// When the assignment was computed, in milliseconds since the Unix epoch.
         0 => assignment_timestamp: i64, in 0.., else ignored;
     }
 
-    /// What a member shall hold.
+    /// A member's target assignment.
     struct ConsumerGroupTargetAssignmentMemberValue {
         /// One entry for each topic.
         topic_partitions: Vec<TargetPartitions>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic that a member shall hold.
+    /// One topic's partitions in a member's target assignment.
     struct TargetPartitions {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
-    /// What a member holds.
+    /// A member's current assignment.
     struct ConsumerGroupCurrentMemberAssignmentValue {
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32, in 0..;
-        /// The epoch before, in case the last answer was lost.
+        /// The previous member epoch, in case the last response was lost.
         previous_member_epoch: i32, in 0..;
-        /// 0 stable, 1 must give partitions back, 2 waits for partitions that others hold, 127 unknown.
+        /// 0 stable, 1 must revoke partitions, 2 waiting for other members to release partitions,
+        /// 127 unknown.
         state: i8, in 0..;
-        /// What it may read.
+        /// The member's assigned partitions.
         assigned_partitions: Vec<CurrentPartitions>, in 0.., capped Topics;
-        /// What it must give back.
+        /// The partitions that the member must revoke.
         partitions_pending_revocation: Vec<CurrentPartitions>, in 0.., capped Topics;
     }
 
-    /// Partitions of one topic that a member holds.
+    /// One topic's partitions in a member's current assignment.
     struct CurrentPartitions {
-        /// The topic.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     } tagged {
-        /// The epoch in which each of them was assigned (KIP-1251); none if that is not known.
+        /// The epoch at which each partition was assigned (KIP-1251); absent if unknown.
         0 => assignment_epochs: Option<Vec<i32>> = Some(Vec::new()), in 0.., capped Partitions;
     }
 
-    /// The topics that a regular expression found.
+    /// The topics that a subscription regex resolved to.
     struct ConsumerGroupRegularExpressionValue<'a> {
         /// The topics.
         topics: Vec<&'a str>, in 0.., capped Topics;
-        /// The version of the metadata in which they were found.
+        /// The metadata version at which the regex was resolved.
         version: i64, in 0..;
-        /// When, in milliseconds.
+        /// When the regex was resolved, in milliseconds since the Unix epoch.
         timestamp: i64, in 0..;
     }
 }

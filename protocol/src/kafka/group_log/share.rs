@@ -6,37 +6,37 @@ use crate::ids::TopicId;
 crate::message! {
     /// A share group.
     struct ShareGroupMetadataValue {
-        /// Its epoch.
+        /// The group epoch.
         epoch: i32, in 0..;
-        /// A hash over the topics it reads; 0 if unknown.
+        /// A hash of the subscribed topics' metadata; 0 if unknown.
         metadata_hash: i64, in 0..;
     }
 
-    /// The partitions of which a share group has read.
+    /// The partitions for which a share group has state.
     struct ShareGroupStatePartitionMetadataValue<'a> {
-        /// Those whose state is about to be made.
+        /// Partitions whose state is being initialized.
         initializing_topics: Vec<ShareTopicPartitions<'a>>, in 0.., capped Topics;
-        /// Those that have a state.
+        /// Partitions whose state is initialized.
         initialized_topics: Vec<ShareTopicPartitions<'a>>, in 0.., capped Topics;
-        /// Those whose state is about to go.
+        /// Topics whose state is being deleted.
         deleting_topics: Vec<ShareTopic<'a>>, in 0.., capped Topics;
     }
 
     /// Partitions of one topic.
     struct ShareTopicPartitions<'a> {
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
-        /// The partitions.
+        /// The partition indexes.
         partitions: Vec<i32>, in 0.., capped Partitions;
     }
 
     /// One topic.
     struct ShareTopic<'a> {
-        /// The topic, by id.
+        /// The topic id.
         topic_id: TopicId, in 0..;
-        /// The topic, by name.
+        /// The topic name.
         topic_name: &'a str, in 0..;
     }
 }

@@ -1,28 +1,28 @@
-//! The records of groups of Kafka Streams (KIP-1071).
+//! The `__consumer_offsets` records of Kafka Streams groups (KIP-1071).
 
 use super::{EncodeError, GroupValue, PLAIN, Reader, Wire};
 use crate::kafka::streams_group_heartbeat::{KeyValue, StreamsEndpoint, StreamsTopology, TaskIds};
 use crate::reader::DecodeError;
 
-/// What a record says of a group of Kafka Streams.
+/// The type of a Kafka Streams group record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StreamsKey<'a> {
     /// The group itself: [`StreamsGroupMetadataValue`].
     Group,
     /// A member: [`StreamsGroupMemberMetadataValue`].
     Member(&'a str),
-    /// The epoch of the target: [`StreamsGroupTargetAssignmentMetadataValue`].
+    /// The target assignment epoch: [`StreamsGroupTargetAssignmentMetadataValue`].
     Target,
-    /// What a member shall hold: [`StreamsGroupTargetAssignmentMemberValue`].
+    /// A member's target assignment: [`StreamsGroupTargetAssignmentMemberValue`].
     TargetMember(&'a str),
-    /// What a member holds: [`StreamsGroupCurrentMemberAssignmentValue`].
+    /// A member's current assignment: [`StreamsGroupCurrentMemberAssignmentValue`].
     CurrentMember(&'a str),
-    /// What the application is made of: [`StreamsTopology`].
+    /// The application's topology: [`StreamsTopology`].
     Topology,
 }
 
 impl<'a> StreamsKey<'a> {
-    /// The number in front of the key.
+    /// Returns the record type that prefixes the key.
     pub(super) const fn kind(self) -> i16 {
         match self {
             Self::Group => 17,
@@ -34,7 +34,8 @@ impl<'a> StreamsKey<'a> {
         }
     }
 
-    /// Reads what stands behind the group's name; `None` if the number stands for something else.
+    /// Decodes the key fields after the group id. Returns `None` if `kind` is not a Streams record
+    /// type.
     pub(super) fn decode(kind: i16, from: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
         Ok(Some(match kind {
             17 => Self::Group,
@@ -47,7 +48,7 @@ impl<'a> StreamsKey<'a> {
         }))
     }
 
-    /// Appends what stands behind the group's name.
+    /// Appends the key fields after the group id.
     pub(super) fn encode(self, into: &mut Vec<u8>) -> Result<(), EncodeError> {
         match self {
             Self::Member(member) | Self::TargetMember(member) | Self::CurrentMember(member) => {
@@ -59,42 +60,42 @@ impl<'a> StreamsKey<'a> {
 }
 
 crate::message! {
-    /// A group of Kafka Streams.
+    /// A Kafka Streams group.
     struct StreamsGroupMetadataValue<'a> {
-        /// Its epoch.
+        /// The group epoch.
         epoch: i32, in 0..;
-        /// A hash over the topics it reads; 0 if unknown.
+        /// A hash of the subscribed topics' metadata; 0 if unknown.
         metadata_hash: i64, in 0..;
     } tagged {
-        /// The version of the topology whose topics are all there; -1 if some are not.
+        /// The epoch of the topology whose topics all exist; -1 if some are missing.
         0 => validated_topology_epoch: i32 = -1, in 0..;
-        /// The settings by which tasks were shared out.
+        /// The settings used for the last task assignment.
         1 => last_assignment_configs: Option<Vec<KeyValue<'a>>> = Some(Vec::new()), in 0..;
-        /// The version of the topology of which a description is kept elsewhere.
+        /// The epoch of the topology whose description is stored externally.
         2 => stored_description_topology_epoch: i32 = -1, in 0..;
-        /// The version of the topology whose description was refused.
+        /// The epoch of the topology whose description was rejected.
         3 => failed_description_topology_epoch: i32 = -1, in 0..;
     }
 
-    /// A member and what it told of itself.
+    /// A member's metadata and subscription.
     struct StreamsGroupMemberMetadataValue<'a> {
-        /// The name by which a static member comes back.
+        /// The group instance id of a static member (KIP-345).
         instance_id: Option<&'a str>, in 0..;
-        /// The rack it stands in.
+        /// The rack id.
         rack_id: Option<&'a str>, in 0..;
-        /// What the client calls itself.
+        /// The client id.
         client_id: &'a str, in 0..;
-        /// Where it connects from.
+        /// The client's host.
         client_host: &'a str, in 0..;
-        /// How long it may take to give tasks back, in milliseconds.
+        /// The time allowed for revoking tasks, in milliseconds.
         rebalance_timeout_ms: i32 = -1, in 0..;
-        /// The version of the topology that it knows.
+        /// The member's topology epoch.
         topology_epoch: i32, in 0..;
-        /// The process it is part of.
+        /// The id of the member's Streams process.
         process_id: &'a str, in 0..;
-        /// Where its state can be asked for.
+        /// The member's endpoint for interactive queries.
         user_endpoint: Option<StreamsEndpoint<'a>>, in 0..;
-        /// Where it stands, in words of the user's.
+        /// User-defined client tags that describe the member's location.
         client_tags: Vec<KeyValue<'a>>, in 0..;
     }
 
@@ -103,50 +104,51 @@ crate::message! {
         /// The epoch.
         assignment_epoch: i32, in 0..;
     } tagged {
-        /// When it was worked out, in milliseconds.
+        /// When the assignment was computed, in milliseconds since the Unix epoch.
         0 => assignment_timestamp: i64, in 0.., else ignored;
     }
 
-    /// What a member shall hold.
+    /// A member's target assignment.
     struct StreamsGroupTargetAssignmentMemberValue<'a> {
-        /// The tasks to work on.
+        /// The member's active tasks.
         active_tasks: Vec<TaskIds<'a>>, in 0..;
-        /// The tasks whose state it shall keep.
+        /// The member's standby tasks.
         standby_tasks: Vec<TaskIds<'a>>, in 0..;
-        /// The tasks whose state it shall fetch.
+        /// The member's warm-up tasks.
         warmup_tasks: Vec<TaskIds<'a>>, in 0..;
     }
 
-    /// What a member holds.
+    /// A member's current assignment.
     struct StreamsGroupCurrentMemberAssignmentValue<'a> {
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32, in 0..;
-        /// The epoch before, in case the last answer was lost.
+        /// The previous member epoch, in case the last response was lost.
         previous_member_epoch: i32, in 0..;
-        /// 1 stable, 2 must give tasks back, 3 waits for tasks that others hold, 127 unknown.
+        /// 1 stable, 2 must revoke tasks, 3 waiting for other members to release tasks, 127
+        /// unknown.
         state: i8, in 0..;
-        /// The tasks that it works on.
+        /// The member's active tasks.
         active_tasks: Vec<CurrentTasks<'a>>, in 0..;
-        /// The tasks whose state it keeps.
+        /// The member's standby tasks.
         standby_tasks: Vec<CurrentTasks<'a>>, in 0..;
-        /// The tasks whose state it fetches.
+        /// The member's warm-up tasks.
         warmup_tasks: Vec<CurrentTasks<'a>>, in 0..;
-        /// What it must give back of the first.
+        /// The active tasks that the member must revoke.
         active_tasks_pending_revocation: Vec<CurrentTasks<'a>>, in 0..;
-        /// What it must give back of the second.
+        /// The standby tasks that the member must revoke.
         standby_tasks_pending_revocation: Vec<CurrentTasks<'a>>, in 0..;
-        /// What it must give back of the third.
+        /// The warm-up tasks that the member must revoke.
         warmup_tasks_pending_revocation: Vec<CurrentTasks<'a>>, in 0..;
     }
 
-    /// Tasks of one part of the application that a member holds.
+    /// A member's current tasks in one subtopology.
     struct CurrentTasks<'a> {
-        /// The part.
+        /// The subtopology id.
         subtopology_id: &'a str, in 0..;
-        /// The partitions of its topics.
+        /// The tasks' partitions.
         partitions: Vec<i32>, in 0.., capped Partitions;
     } tagged {
-        /// The epoch in which each of them was assigned; none if that is not known.
+        /// The epoch at which each task was assigned; absent if unknown.
         0 => assignment_epochs: Option<Vec<i32>> = Some(Vec::new()), in 0.., capped Partitions;
     }
 }

@@ -1,4 +1,5 @@
-//! Known bytes, round trips, and garbage.
+//! Tests the `__consumer_offsets` formats against known bytes, in round trips and with random
+//! input.
 
 use super::*;
 use crate::kafka::streams_group_heartbeat::StreamsTopology;
@@ -64,7 +65,7 @@ fn a_group_is_written_as_kafka_writes_it() {
     assert_eq!(value, expected);
 }
 
-/// What Kafka 4.4 writes for a member of either protocol.
+/// The expected bytes are Kafka 4.4's, for members of both protocols.
 #[test]
 fn a_member_is_written_as_kafka_writes_it() {
     let member = |classic_member_metadata| ConsumerGroupMemberMetadataValue {
@@ -123,16 +124,16 @@ fn every_kind_of_key_is_read_back() {
             assert!(GroupKey::decode(&bytes[..end]).is_err(), "{key:?} cut at {end}");
         }
     }
-    // An offset of the oldest kind says the same.
+    // Type 0 decodes as an offset key, like type 1.
     assert_eq!(
         GroupKey::decode(b"\0\0\0\x01g\0\x01t\0\0\0\x01"),
         Ok(GroupKey::Offset { group, topic: "t", partition: 1 })
     );
-    // What is not known is somebody else's.
+    // An unknown type is not an error.
     assert_eq!(GroupKey::decode(b"\x00\x12\x00\x01g"), Ok(GroupKey::Unknown(18)));
 }
 
-/// A value with every field at a value of its own, in each version, is read back; cut short it is refused.
+/// Checks that a fully populated value round-trips in every version and is rejected when truncated.
 fn check<T>()
 where
     T: for<'a> GroupValue<'a> + PartialEq + std::fmt::Debug,
@@ -187,9 +188,9 @@ fn a_group_lives_where_javas_hash_puts_it() {
         ("", 0),
         ("a", 97 % 50),
         ("test", 3_556_498 % 50),
-        // Its hash is the smallest number of all, whose absolute value Kafka takes to be 0.
+        // This string hashes to `i32::MIN`, which Kafka's `abs` maps to 0.
         ("polygenelubricants", 0),
-        // A negative hash: -1 * 31^... worked out by hand for two letters outside ASCII and a surrogate pair.
+        // Hashes computed by hand for a non-ASCII character and a surrogate pair.
         ("é", 233 % 50),
         ("😀", (55_357 * 31 + 56_832) % 50),
     ];

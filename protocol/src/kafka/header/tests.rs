@@ -1,4 +1,4 @@
-//! Headers against the oracle's, and the frames around them.
+//! Tests headers against the `kafka-protocol` crate (the oracle), and tests frame encoding.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
@@ -9,11 +9,11 @@ use crate::frame::{self, Front};
 use crate::kafka::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::kafka::metadata::MetadataRequest;
 
-/// Newer than the oracle; that their versions are Kafka's, `definitions` shows.
+/// APIs that the oracle lacks. The `definitions` test checks their versions against Kafka.
 const NEWER: [Api; 3] =
     [Api::StreamsGroupHeartbeat, Api::StreamsGroupDescribe, Api::UnregisterController];
 
-/// The APIs that the oracle knows, with its name for them.
+/// Iterates over the APIs that the oracle supports, with the oracle's key for each.
 fn known() -> impl Iterator<Item = (Api, theirs::ApiKey)> {
     let known = Api::ALL.iter().filter(|api| !NEWER.contains(api));
     known.map(|&api| (api, theirs::ApiKey::try_from(api.key()).expect("the oracle knows the API")))
@@ -27,7 +27,7 @@ fn headers_are_the_oracles_for_every_api_and_version() {
             for client_id in [None, Some("client")] {
                 let header = RequestHeader { api, version, correlation_id: 77, client_id };
                 let mut bytes = Vec::new();
-                header.encode(&mut bytes).expect("it can be said");
+                header.encode(&mut bytes).expect("encodable");
                 let theirs_version = theirs_api.request_header_version(number);
                 let mut input = Bytes::from(bytes.clone());
                 let read =
@@ -114,8 +114,8 @@ fn a_request_frame_is_cut_and_read_again() {
         ..ApiVersionsRequest::default()
     };
     let mut stream = Vec::new();
-    header.encode_frame(&mut stream, &request).expect("it can be said");
-    header.encode_frame(&mut stream, &request).expect("it can be said");
+    header.encode_frame(&mut stream, &request).expect("encodable");
+    header.encode_frame(&mut stream, &request).expect("encodable");
     let Ok(Front::Frame { frame, rest }) = frame::front(&stream, 1000) else { panic!("a frame") };
     assert_eq!(frame.len() + 4, rest.len());
     let mut from = Reader::request(frame);
@@ -148,7 +148,7 @@ fn a_response_frame_counts_what_travels_beside_it() {
     let frame = ResponseFrame::begin(&mut into, Api::Fetch, version, 0x0102_0304);
     into.extend_from_slice(b"body");
     frame.end(&mut into, 1000).expect("it is short enough");
-    // Five bytes of header, four of body, a thousand elsewhere.
+    // The length covers 5 header bytes, 4 body bytes and 1,000 out-of-line bytes.
     assert_eq!(into, b"before\x00\x00\x03\xf1\x01\x02\x03\x04\x00body");
     let frame = ResponseFrame::begin(&mut into, Api::Fetch, version, 1);
     assert!(matches!(frame.end(&mut into, usize::MAX), Err(EncodeError::TooLong(_))));
@@ -159,7 +159,7 @@ fn an_api_versions_response_has_no_tags_in_its_header() {
     let mut into = Vec::new();
     let version = Api::ApiVersions.newest();
     ResponseFrame::write(&mut into, Api::ApiVersions, version, 1, &ApiVersionsResponse::default())
-        .expect("it can be said");
+        .expect("encodable");
     // Length, correlation id, error code, no APIs, throttle time, no tags.
     assert_eq!(into, [0, 0, 0, 12, 0, 0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0]);
 }

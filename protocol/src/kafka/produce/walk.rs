@@ -1,56 +1,60 @@
-//! The hot path into a produce request: a walk that allocates nothing and copies nothing.
+//! A Produce request decoder for the hot path that neither allocates nor copies.
 //!
-//! [`ProduceWalk::new`] goes over the request once and finds every fault in it, so that the walk itself cannot fail and
-//! no batch is appended before the request is known to be whole. What it accepts is what the declared
-//! [`ProduceRequest`](super::ProduceRequest) accepts, within the same limits.
+//! [`ProduceWalk::new`] validates the whole request first, so iteration cannot fail and no batch is
+//! appended from a malformed request. It accepts the same inputs as
+//! [`ProduceRequest`](super::ProduceRequest), within the same limits.
 
 use crate::ids::TopicId;
 use crate::reader::{Cap, DecodeError, Reader};
 use crate::wire::{Version, Wire, array_count};
 
-/// A produce request that was found whole.
+/// A validated, zero-copy view of a Produce request.
 #[derive(Debug, Clone)]
 pub struct ProduceWalk<'a> {
-    /// Set by a transactional producer.
+    /// The transactional id; null if the producer is not transactional.
     pub transactional_id: Option<&'a str>,
-    /// How many replicas must hold a batch before the answer: 0 (no answer at all), 1, or -1 for every in-sync one.
+    /// The required acknowledgements: 0 (no response), 1 (the leader), or -1 (all in-sync
+    /// replicas).
     pub acks: i16,
-    /// How long the broker may take, in milliseconds.
+    /// The request timeout, in milliseconds.
     pub timeout_ms: i32,
-    /// How many topics there are.
+    /// The number of topics.
     pub topic_count: usize,
-    /// How many partitions there are in all of them together.
+    /// The total number of partitions across all topics.
     pub partition_count: usize,
     version: Version,
-    /// At the first topic.
+    /// A reader positioned at the first topic.
     topics: Reader<'a>,
 }
 
-/// One topic's share of the request.
+/// A view of one topic in a Produce request.
 #[derive(Debug, Clone)]
 pub struct TopicWalk<'a> {
     /// The topic by name; empty from version 13 on.
     pub name: &'a str,
     /// The topic by id; zero before version 13.
     pub topic_id: TopicId,
-    /// How many partitions there are.
+    /// The number of partitions of this topic.
     pub partition_count: usize,
     version: Version,
-    /// At the first partition.
+    /// A reader positioned at the first partition.
     partitions: Reader<'a>,
 }
 
-/// One partition's share of the request.
+/// A view of one partition in a Produce request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionWalk<'a> {
-    /// The partition.
+    /// The partition index.
     pub index: i32,
-    /// What ought to be exactly one record batch of magic 2.
+    /// The record data, not yet validated. Must be exactly one batch of magic 2.
     pub records: Option<&'a [u8]>,
 }
 
 impl<'a> ProduceWalk<'a> {
-    /// Goes over a request's body, and leaves the reader behind it.
+    /// Validates a request body and leaves the reader after it.
+    ///
+    /// # Errors
+    /// Fails if the body is truncated or malformed, or has too many topics or partitions.
     pub fn new(from: &mut Reader<'a>, version: Version) -> Result<Self, DecodeError> {
         let transactional_id =
             if version.number >= 3 { Wire::decode(from, version)? } else { None };
@@ -79,9 +83,9 @@ impl<'a> ProduceWalk<'a> {
         })
     }
 
-    /// Where the first partition's records begin, counted from where `from` stands, if the beginning of
-    /// a request says so. For whoever receives the rest and can choose where in memory to; it says
-    /// nothing of whether the request is whole.
+    /// Returns the offset of the first partition's records relative to the position of `from`, if
+    /// this prefix of the request is long enough. Lets the receiver align the rest of the request
+    /// in memory. Does not validate the request.
     pub fn first_records_at(mut from: Reader<'_>, version: Version) -> Option<usize> {
         let all_bytes = from.left_bytes();
         if version.number >= 3 {
@@ -104,10 +108,10 @@ impl<'a> ProduceWalk<'a> {
         let version = self.version;
         let mut from = self.topics.clone();
         let last = self.topic_count.wrapping_sub(1);
-        // The bytes were found whole before, so nothing ends the walk early.
+        // `new` has validated the bytes, so the iteration never ends early.
         (0..self.topic_count).map_while(move |place| {
             let topic = TopicWalk::head(&mut from, version).ok()?;
-            // On to the next topic, if there is one.
+            // Skip to the next topic, if any.
             if place < last {
                 for _ in 0..topic.partition_count {
                     PartitionWalk::read(&mut from, version).ok()?;
@@ -158,7 +162,7 @@ impl<'a> PartitionWalk<'a> {
     }
 }
 
-/// Reads a count within its limit; nothing will be allocated for it.
+/// Reads an array length and checks it against `cap`, without allocating.
 #[inline]
 fn count(
     from: &mut Reader<'_>,
@@ -172,7 +176,7 @@ fn count(
     Ok(count)
 }
 
-/// Passes the tag section that ends a structure; produce requests have no tagged fields.
+/// Skips the tag section at the end of a structure. Produce requests have no tagged fields.
 #[inline]
 fn end(from: &mut Reader<'_>, version: Version) -> Result<(), DecodeError> {
     if version.flexible { from.tags(|_, _| Ok(false)) } else { Ok(()) }

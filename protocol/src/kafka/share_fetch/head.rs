@@ -1,32 +1,33 @@
-//! Everything of a response to ShareFetch but the record bytes, so that those are sent from where they lie: as
-//! [`crate::kafka::fetch::head`] does it for Fetch.
+//! Encodes a ShareFetch response without its record bytes, so that the records can be sent without
+//! copying. See [`crate::kafka::fetch::head`] for the Fetch equivalent.
 
 use super::{ShareNodeEndpoint, SharePartitionData};
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 use crate::wire::{EncodeError, Version, Wire, put_array_count, put_bytes_length, put_uvarint};
 
-/// What a response says before its topics.
+/// The response fields that precede the topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShareFetchHead<'a> {
-    /// How long the client was held back because of a quota, in milliseconds.
+    /// The time for which the client is throttled because of a quota violation, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What went wrong with the whole request, if anything.
+    /// The top-level error code, or `NONE` on success.
     pub error_code: ErrorCode,
-    /// The same for a human.
+    /// The error message, if any.
     pub error_message: Option<&'a str>,
-    /// For how long the records are the member's own.
+    /// The acquisition lock duration, in milliseconds.
     pub acquisition_lock_timeout_ms: i32,
 }
 
-/// One topic and what is said of each partition, with the bytes of its records, which travel beside the buffer.
+/// A topic id and its partitions, each with the size in bytes of its separately sent records.
 pub type TopicParts<'a> = (TopicId, Vec<(SharePartitionData<'a>, usize)>);
 
-/// Appends a response without its records. Gives the positions in `into` at which those of each partition belong, in order,
-/// and how many bytes they are in all. What `records` says in the partitions is not looked at.
+/// Appends a response without its record bytes. Returns the position in `into` at which to splice
+/// in each partition's records, in order, and their total size in bytes. Ignores the partitions'
+/// `records` fields.
 ///
 /// # Errors
-/// A text or a list is longer than the format can say.
+/// Fails if a string or array exceeds the format's length limit.
 pub fn write(
     into: &mut Vec<u8>,
     version: Version,

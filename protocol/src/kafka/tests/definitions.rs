@@ -1,7 +1,8 @@
-//! Our messages against Kafka's own definitions, field by field, in every version that is served.
+//! Compares our message declarations with Kafka's definitions, field by field, in every supported
+//! version.
 //!
-//! Kafka publishes what its messages are made of as JSON, within its jars; `ci/tools` unpacks them. Both sides are written
-//! down as text, a line for each field that a version carries, and the texts must be equal.
+//! Kafka ships its message schemas as JSON in its jars; `ci/tools` unpacks them. Both sides are
+//! rendered as text, one line per field of a version, and the texts must be equal.
 
 use std::fmt::Write;
 use std::ops::RangeInclusive;
@@ -37,7 +38,7 @@ struct Definition {
     api_key: Option<i16>,
     valid_versions: String,
     flexible_versions: String,
-    /// Whether the newest version is still being worked on: brokers do not offer it.
+    /// Whether the newest version is unstable, in which case brokers do not offer it.
     #[serde(default)]
     latest_version_unstable: bool,
     fields: Vec<Defined>,
@@ -59,17 +60,18 @@ struct Defined {
     name: String,
     #[serde(rename = "type")]
     kind: String,
-    /// Some tagged fields say only in which versions they are tagged.
+    /// Some tagged fields specify only `taggedVersions`.
     versions: Option<String>,
     nullable_versions: Option<String>,
     tagged_versions: Option<String>,
     tag: Option<u32>,
-    /// In text. A null that is no text counts as nothing said, as it does for Kafka's generator.
+    /// The default value. A JSON `null`, unlike the string "null", means no default, as in Kafka's
+    /// generator.
     default: Option<serde_json::Value>,
     fields: Option<Vec<Self>>,
 }
 
-/// `3+`, `0-7`, `1` or `none`, which is said as one that never comes.
+/// Parses `3+`, `0-7`, `1` or `none`. `none` maps to a version that never occurs.
 fn versions(text: &str) -> RangeInclusive<i16> {
     let number = |text: &str| text.parse().expect("a version");
     match (text.strip_suffix('+'), text.split_once('-')) {
@@ -95,7 +97,7 @@ impl Definition {
         serde_json::from_str(&json.join("\n")).expect("a definition")
     }
 
-    /// The versions that are finished.
+    /// Returns the stable versions.
     fn valid(&self) -> RangeInclusive<i16> {
         let all = versions(&self.valid_versions);
         *all.start()..=all.end() - i16::from(self.latest_version_unstable)
@@ -106,7 +108,7 @@ impl Definition {
         *versions(&self.flexible_versions).start()
     }
 
-    /// A line for each field that `version` carries, the tagged ones of a structure last.
+    /// Renders one line per field of `version`, with each structure's tagged fields last.
     fn describe(&self, version: i16) -> String {
         let mut text = String::new();
         self.describe_fields(&self.fields, version, "", &mut text);
@@ -131,7 +133,7 @@ impl Definition {
                 name: &field.name,
                 kind: match (nested, item) {
                     (Some(_), _) => "struct",
-                    // What is in them makes no difference here.
+                    // Records are encoded like bytes.
                     (None, "records") => "bytes",
                     (None, plain) => plain,
                 },
@@ -151,13 +153,13 @@ impl Definition {
 }
 
 impl Defined {
-    /// The versions that carry it.
+    /// Returns the versions that include this field.
     fn versions(&self) -> RangeInclusive<i16> {
         let said = self.versions.as_ref().or(self.tagged_versions.as_ref());
         versions(said.expect("a field of some version"))
     }
 
-    /// The default value as a version without compact lengths writes it; nothing for a structure.
+    /// Returns the default value in non-flexible encoding; empty for a structure.
     fn default_bytes(&self, is_struct: bool) -> Vec<u8> {
         let said = match &self.default {
             None => "",
@@ -195,14 +197,14 @@ fn number_of_bytes(kind: &str) -> usize {
     kind.trim_start_matches(char::is_alphabetic).parse::<usize>().map_or(0, |bits| bits / 8)
 }
 
-/// What is said of a field in one version.
+/// The description of one field in one version.
 struct Line<'a> {
     name: &'a str,
     kind: &'a str,
     is_array: bool,
-    /// In any version.
+    /// Whether the field is nullable in any version.
     may_be_null: bool,
-    /// In this version.
+    /// Whether the field is nullable in this version.
     is_nullable: bool,
     tag: Option<u32>,
     default: Vec<u8>,
@@ -218,8 +220,8 @@ impl Line<'_> {
         if let Some(tag) = self.tag {
             write!(text, ", tag {tag}").expect("memory");
         }
-        // Ours begin with null where that is allowed, Kafka's often with an empty value. A field without a tag is always
-        // written, so no byte depends on it.
+        // Our nullable fields default to null, Kafka's often to an empty value. Untagged fields are
+        // always encoded, so the difference does not affect the bytes.
         if !self.may_be_null || self.tag.is_some() {
             write!(text, ", default {:02x?}", self.default).expect("memory");
         }
@@ -227,12 +229,13 @@ impl Line<'_> {
     }
 }
 
-/// A name without what only one side's style puts into it.
+/// Normalizes a name by removing underscores and case.
 fn plain(name: &str) -> String {
     name.replace('_', "").to_lowercase()
 }
 
-/// Tags from here on are ours: Kafka's own count from zero, and whoever does not know a tag passes it over.
+/// Tags from this number up are Corelog extensions. Kafka's tags start at zero, and peers skip
+/// unknown tags.
 const OWN_TAGS: u32 = 10_000;
 
 /// The same lines as [`Definition::describe`], from our declaration.
@@ -269,7 +272,7 @@ fn describe(fields: &[Field], version: i16, inside: &str, text: &mut String) {
     }
 }
 
-/// A declaration of ours.
+/// One of our `message!` declarations.
 struct Ours {
     name: String,
     api_key: Option<i16>,
@@ -279,7 +282,7 @@ struct Ours {
 }
 
 impl Ours {
-    /// A message that belongs to no API; `newest` is the newest version that is known.
+    /// Describes a message that belongs to no API. `newest` is its newest supported version.
     fn other<'a, T: Wire<'a>>(name: &str, newest: i16, first_flexible: i16) -> Self {
         let (name, shape) = (name.to_owned(), T::shape());
         Self { name, api_key: None, shape, versions: 0..=newest, first_flexible }
@@ -289,7 +292,7 @@ impl Ours {
         Self::other::<T>(name, T::NEWEST, T::FLEXIBLE_FROM)
     }
 
-    /// How it differs from its definition, in the first version in which it does.
+    /// Describes the difference from Kafka's definition in the first version that differs.
     fn difference(&self, theirs: &Definition) -> Option<String> {
         let Self { name, api_key, shape, versions, first_flexible } = self;
         let Shape::Struct(fields) = shape else { panic!("a message is a structure") };
@@ -400,7 +403,7 @@ fn every_message_is_as_kafka_defines_it() {
     let different = declared().into_iter().filter_map(|ours| {
         let mut theirs = definition(&ours.name);
         if let Some(api) = ours.name.strip_suffix("Response") {
-            // Only requests say what is unstable.
+            // Only request definitions mark unstable versions.
             theirs.latest_version_unstable =
                 definition(&format!("{api}Request")).latest_version_unstable;
         }
@@ -411,7 +414,7 @@ fn every_message_is_as_kafka_defines_it() {
 }
 
 crate::message! {
-    /// A message that only this test knows.
+    /// A message used only by this test.
     struct Planted<'a> {
         /// A number.
         count: i32 = -1, in 0..;
@@ -444,7 +447,7 @@ fn an_error_in_a_declaration_is_seen() {
     let ours = Ours::other::<Planted<'_>>("Planted", 2, 2);
     let difference = |definition: &str| ours.difference(&Definition::read(definition));
     assert_eq!(difference(DEFINITION), None);
-    // What Kafka's definition says instead, and the version in which that shows first.
+    // (original text, replacement, first version that must differ)
     for (said, instead, version) in [
         ("Count", "Number", 0),
         ("int32", "int64", 0),
@@ -469,7 +472,7 @@ fn an_error_in_a_declaration_is_seen() {
         let expected = format!("Planted v{version}\n");
         assert!(seen.is_some_and(|seen| seen.starts_with(&expected)), "{said} as {instead}");
     }
-    // Its versions are looked at first.
+    // Version ranges are compared before fields.
     for (said, instead) in
         [("\"0-2\"", "\"0-3\""), ("\"flexibleVersions\": \"2+\"", "\"flexibleVersions\": \"1+\"")]
     {

@@ -1,10 +1,11 @@
-//! What a message says, read from its debug text, so that two implementations can be compared field by field.
+//! Extracts field values from a message's `Debug` output, to compare two implementations field by
+//! field.
 
 use crate::error_code::ErrorCode;
 use crate::ids::TopicId;
 
-/// The name and value of every leaf field, sorted. Nulls, empty text and "no error" count as nothing said; byte strings
-/// are one number a byte. Fields named in `without` are left out.
+/// Returns the name and value of every leaf field, sorted. Omits nulls, empty strings, zero error
+/// codes and the fields in `without`. Byte strings yield one number per byte.
 pub(super) fn facts(debug: &str, without: &[&str]) -> Vec<(String, String)> {
     let mut facts: Vec<(String, String)> = Vec::new();
     let mut field = String::new();

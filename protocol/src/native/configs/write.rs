@@ -1,4 +1,4 @@
-//! How resources, their configurations and changes to them are written.
+//! Encodes the resources, configs and changes of config messages.
 
 use flatbuffers::WIPOffset;
 

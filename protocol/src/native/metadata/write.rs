@@ -1,4 +1,4 @@
-//! How a metadata answer is written.
+//! Encodes Metadata responses.
 
 use flatbuffers::WIPOffset;
 
@@ -7,11 +7,11 @@ use crate::native::encoder::{Builder, Encoder};
 use crate::native::frame::FrameError;
 
 impl Answer<'_> {
-    /// The answer's head; it has no payload.
+    /// Encodes the response, which has no payload.
     ///
     /// # Errors
-    /// [`FrameError::TooLarge`], also if a partition has more than 255 replicas: send fewer topics
-    /// and `next_after`.
+    /// [`FrameError::TooLarge`] if a partition has more than 255 replicas, or the frame size limit
+    /// is exceeded. In the latter case, send fewer topics and set `next_after`.
     pub fn encode<'e>(
         &self,
         correlation: u64,
@@ -54,7 +54,7 @@ fn broker<'b>(it: &Broker<'_>, builder: &mut Builder) -> WIPOffset<generated::Br
 }
 
 fn topic<'b>(it: &Topic<'_>, builder: &mut Builder) -> WIPOffset<generated::Topic<'b>> {
-    let count = |ids: &[i32]| u8::try_from(ids.len()).expect("encode saw that none has more");
+    let count = |ids: &[i32]| u8::try_from(ids.len()).expect("`encode` checked the replica counts");
     let partitions = it.partitions.iter().map(|it| {
         generated::Partition::new(
             it.index,

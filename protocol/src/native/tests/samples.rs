@@ -1,4 +1,4 @@
-//! One frame of every kind and direction, and what must be found in it.
+//! A sample frame for every kind and direction, with checks of its decoded contents.
 
 use super::*;
 use crate::BrokerState;
@@ -7,7 +7,7 @@ mod quorums;
 
 use quorums::{GREETING, PIECE, PIECE_ANSWER, QUORUM, QUORUM_ANSWER, RAFT};
 
-/// A name, how the frame is written, and what must be read from it.
+/// A sample's name, a function that encodes it, and a function that checks the decoded frame.
 pub(super) type Sample = (&'static str, fn(&mut Encoder) -> Vec<u8>, fn(&Frame<'_>));
 
 pub(super) const BATCHES: &[&[u8]] = &[b"first batch", b"second"];
@@ -29,7 +29,7 @@ const fn partition(number: u8, index: i32) -> TopicPartition {
     }
 }
 
-/// Head and payload in one.
+/// Concatenates a frame's head and payload.
 pub(super) fn whole(head: Result<&[u8], FrameError>, payload: &[&[u8]]) -> Vec<u8> {
     [head.unwrap(), &payload.concat()].concat()
 }

@@ -1,14 +1,14 @@
 use super::*;
 
 const MEMINFO: &str = "MemTotal:       8000000 kB\nMemFree:        1000000 kB\n";
-/// Podman with runc on a machine with version 1, where the tree of version 2 is there without controllers.
+/// Podman with runc on a cgroup v1 host, where the v2 hierarchy exists but has no controllers.
 const OWN_V1: &str =
     "9:name=systemd:/pods/a\n4:memory:/pods/a\n1:cpu,cpuacct:/pods/a\n0::/pods/a\n";
 const MOUNTS_V1: &str = "\
 79 53 0:42 / / ro,relatime - overlay overlay rw,lowerdir=/l,upperdir=/u\n\
 93 92 0:30 /pods/a /sys/fs/cgroup/cpu ro,nosuid master:3 - cgroup cgroup rw,cpu,cpuacct\n\
 96 92 0:33 /pods/a /sys/fs/cgroup/memory ro,nosuid - cgroup cgroup rw,memory\n";
-/// A service of systemd, seen from the machine itself.
+/// A systemd service, as seen from the host.
 const OWN_V2: &str = "0::/system.slice/corelog.service\n";
 const MOUNTS_V2: &str =
     "35 24 0:30 / /sys/fs/cgroup rw,nosuid shared:9 - cgroup2 cgroup2 rw,nsdelegate\n";
@@ -30,7 +30,7 @@ fn a_container_is_held_to_its_limits() {
         ("/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
         ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "536870912\n"),
     ];
-    // With a name space of its own for control groups a container sees itself at the root.
+    // With its own cgroup namespace, a container sees its cgroup as the root.
     let v2 = [
         ("/proc/meminfo", MEMINFO),
         ("/proc/self/cgroup", "0::/\n"),
@@ -74,7 +74,7 @@ fn without_a_limit_it_is_the_machine() {
         ("/sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000\n"),
         ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
     ];
-    // Nor if the kernel has no control groups, or says what nobody understands.
+    // The same applies if the kernel has no cgroups or the files cannot be parsed.
     let odd = [
         ("/proc/meminfo", MEMINFO),
         ("/proc/self/cgroup", "?\n0:\n::::"),
@@ -101,7 +101,7 @@ fn a_quota_of_more_than_there_is_limits_nothing() {
             ],
         )
     };
-    // cpu.max │ whole CPUs │ thousandths beside them │ held back
+    // cpu.max │ whole CPUs │ remaining millicores │ throttled
     let cases = [
         ("250000 100000", 2, 0, false),
         ("200000 100000", 2, 0, false),

@@ -1,4 +1,5 @@
-//! One open file: reads and writes by the kernel's help, the rest on a blocking thread.
+//! An open file. Reads and writes use asynchronous kernel I/O; all other operations run on the
+//! blocking pool.
 #![expect(unsafe_code, reason = "calls on raw descriptors, and memory that the kernel has filled")]
 
 use std::io;
@@ -10,10 +11,10 @@ use std::rc::Rc;
 use crate::chunk::{BLOCK_BYTES, Chunk, ReadBlock, round_up_to_block};
 use crate::real::World;
 
-/// The most one read asks of the device at once.
+/// Maximum size of a single read operation.
 const READ_BYTES_MAX: usize = 1 << 20;
 const ZERO_BYTES: usize = 1 << 20;
-/// Parts of one write (IOV_MAX).
+/// Maximum number of buffers in one vectored write (IOV_MAX).
 const PARTS_MAX: usize = 1024;
 
 pub(crate) struct File {
@@ -21,8 +22,8 @@ pub(crate) struct File {
     world: World,
 }
 
-/// Held by the file and by each of its operations under way. Closed on a blocking thread: the last
-/// close of a removed file frees all its space.
+/// A file descriptor shared by a `File` and its operations in flight. It is closed on the blocking
+/// pool, because the last close of a deleted file frees all its blocks.
 pub(crate) struct Descriptor {
     file: Option<OwnedFd>,
     world: World,
@@ -33,7 +34,7 @@ impl Descriptor {
         self.as_fd().as_raw_fd()
     }
     fn as_fd(&self) -> &OwnedFd {
-        self.file.as_ref().expect("taken when it is closed only")
+        self.file.as_ref().expect("the descriptor is only taken on close")
     }
 }
 
@@ -51,7 +52,7 @@ impl File {
         Self { descriptor: Rc::new(descriptor), world: world.clone() }
     }
 
-    /// Reads the whole blocks around the range into a chunk, and returns the range.
+    /// Reads the blocks that cover the range into a chunk and returns just the range.
     pub(crate) async fn read_at(&self, position: u64, count: usize) -> io::Result<ReadBlock> {
         let skip = (position % BLOCK_BYTES as u64) as usize;
         let wanted = skip.saturating_add(count);
@@ -62,14 +63,15 @@ impl File {
         Ok(chunk.slice(skip.min(end)..end).into())
     }
 
-    /// Appends whole blocks. If this is dropped half way the chunk goes with it: nobody sees what the kernel still writes.
+    /// Reads whole blocks and appends them to `chunk`. If the future is dropped, the caller loses
+    /// the chunk too, so no code can observe the kernel's remaining writes.
     pub(crate) async fn read_on(
         &self,
         chunk: Chunk,
         position: u64,
         count: usize,
     ) -> io::Result<Chunk> {
-        assert!(!chunk.is_shared(), "nobody else appends while the kernel does");
+        assert!(!chunk.is_shared(), "the chunk must not be shared during a read");
         let (before, whole) = (chunk.len(), chunk.len() + count);
         let mut filled = before;
         while filled < whole {
@@ -78,17 +80,17 @@ impl File {
             let asked = range.len();
             let got = self.world.0.kernel.read(&self.descriptor, &chunk, range, at).await?;
             filled += got;
-            // Fewer bytes than asked for although the file goes on: allowed, and rare.
+            // A short read before the end of the file is rare but allowed; continue in that case.
             if got < asked && (!got.is_multiple_of(BLOCK_BYTES) || at + got as u64 >= self.len()?) {
                 break;
             }
         }
-        // SAFETY: the kernel has written the bytes from `before` to `filled`, and is done.
+        // SAFETY: the kernel has written bytes `before..filled`, and the read has completed.
         unsafe { chunk.publish_read(filled) };
         Ok(chunk)
     }
 
-    /// How much memory a read of `wanted` bytes needs. A caller may ask for more than there is.
+    /// Buffer size for a read of `wanted` bytes. Large reads are capped at the rest of the file.
     fn bounded(&self, position: u64, wanted: usize) -> io::Result<usize> {
         if wanted <= READ_BYTES_MAX {
             return Ok(wanted);
@@ -109,7 +111,7 @@ impl File {
         whole(written, count, position)
     }
 
-    /// All of it with one operation, as long as the kernel takes so many parts.
+    /// Uses one vectored write per `PARTS_MAX` parts.
     pub(crate) async fn write_durable(
         &self,
         mut parts: Vec<(Chunk, Range<usize>)>,
@@ -128,7 +130,7 @@ impl File {
 
     pub(crate) async fn sync(&self) -> io::Result<()> {
         self.call(|file| {
-            // SAFETY: a system call without pointers on an open descriptor.
+            // SAFETY: the call takes no pointers, and `call` keeps the descriptor open.
             unsafe { libc::fdatasync(file) }
         })
         .await
@@ -140,7 +142,7 @@ impl File {
         }
         let count = offset(count)?;
         self.call(move |file| {
-            // SAFETY: as above.
+            // SAFETY: the call takes no pointers, and `call` keeps the descriptor open.
             unsafe { libc::fallocate(file, 0, 0, count) }
         })
         .await
@@ -149,14 +151,14 @@ impl File {
     pub(crate) async fn truncate(&self, count: u64) -> io::Result<()> {
         let count = offset(count)?;
         self.call(move |file| {
-            // SAFETY: as above.
+            // SAFETY: the call takes no pointers, and `call` keeps the descriptor open.
             unsafe { libc::ftruncate(file, count) }
         })
         .await
     }
 
-    /// Makes a system call where it may block, on a descriptor of its own: it may outlive this file
-    /// if the caller goes away.
+    /// Runs a system call on the blocking pool. It uses a duplicate descriptor, because the call
+    /// may outlive this file if the future is dropped.
     async fn call(&self, call: impl FnOnce(RawFd) -> i32 + Send + 'static) -> io::Result<()> {
         let file = self.duplicate()?;
         let outcome = self.world.run_blocking(move || match call(file.as_raw_fd()) {
@@ -169,7 +171,7 @@ impl File {
     pub(crate) async fn zero(&self, range: Range<u64>) -> io::Result<()> {
         let block = BLOCK_BYTES as u64;
         if !range.start.is_multiple_of(block) || !range.end.is_multiple_of(block) {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "zeros in whole blocks only"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the range to zero must be block-aligned"));
         }
         let bytes = range.end.saturating_sub(range.start).min(ZERO_BYTES as u64) as usize;
         if bytes == 0 {
@@ -177,7 +179,7 @@ impl File {
         }
         let zeros = Chunk::new(&self.world.0.pool, bytes);
         let filled = zeros.push_with(bytes, |bytes| bytes.fill(0));
-        filled.expect("the chunk was made for them");
+        filled.expect("the chunk was allocated with this capacity");
         let mut at = range.start;
         while at < range.end {
             let len = (range.end - at).min(bytes as u64) as usize;
@@ -189,20 +191,23 @@ impl File {
 
     pub(crate) fn len(&self) -> io::Result<u64> {
         let mut found = MaybeUninit::<libc::stat>::uninit();
-        // SAFETY: the descriptor is open while `self` lives, and `found` has room.
+        // SAFETY: the descriptor stays open while `self` exists, and `stat` is valid for writing
+        // one `libc::stat`.
         if unsafe { libc::fstat(self.descriptor.raw(), found.as_mut_ptr()) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the call succeeded, so it filled the structure.
+        // SAFETY: the call succeeded, so it initialized the struct.
         Ok(unsafe { found.assume_init() }.st_size.unsigned_abs())
     }
 
-    /// Closes the file, unless writes whose callers went away still hold it: they do it then.
+    /// Closes the file. If abandoned writes still hold the descriptor, the last of them closes it
+    /// instead.
     pub(crate) async fn close(self) -> io::Result<()> {
         let Some(mut descriptor) = Rc::into_inner(self.descriptor) else { return Ok(()) };
-        let file = descriptor.file.take().expect("taken here and in drop only").into_raw_fd();
+        let file = descriptor.file.take().expect("only taken here and in drop").into_raw_fd();
         let closed = self.world.run_blocking(move || {
-            // SAFETY: the descriptor was given up above; nobody uses its number any more.
+            // SAFETY: `into_raw_fd` transferred ownership of the descriptor, so this is its only
+            // close and last use.
             match unsafe { libc::close(file) } {
                 0 => Ok(()),
                 _ => Err(io::Error::last_os_error()),
@@ -216,7 +221,7 @@ impl File {
     }
 }
 
-/// A short write means that there is no space left.
+/// Converts a short write into a `StorageFull` error.
 fn whole(written: usize, wanted: usize, position: u64) -> io::Result<()> {
     if written >= wanted {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Linux AIO as the kernel describes it (`linux/aio_abi.h`, `fs/aio.c`): the C library has no face for it.
+//! Bindings for Linux AIO (`linux/aio_abi.h`, `fs/aio.c`), for which libc has no wrappers.
 #![expect(unsafe_code, reason = "system calls with pointers, and memory that the kernel writes")]
 
 use std::io;
@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::transfer::{Operation, What};
 use crate::real::signal::event;
 
-/// Operations submitted with one system call.
+/// Maximum number of operations submitted with one system call.
 const BATCH_MAX: usize = 32;
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
 const WRITE_LIST: u16 = 8;
-/// In [`Request::flags`]: the completion raises an event.
+/// Flag in [`Request::flags`]: signal an eventfd on completion.
 const RAISES_EVENT: u32 = 1;
 
-/// `struct iocb`, on a machine that writes the low byte first.
+/// `struct iocb` on a little-endian machine.
 #[repr(C)]
 #[derive(Clone, Copy, Default)]
 struct Request {
@@ -47,8 +47,8 @@ struct Event {
     more: i64,
 }
 
-/// `struct aio_ring`: what the kernel maps into the process, events behind it. The process may take
-/// events from there by itself, as fio, QEMU and Seastar do.
+/// `struct aio_ring`: the header of the completion ring that the kernel maps into the process; the
+/// events follow it. User space may consume events directly, as fio, QEMU and Seastar do.
 #[repr(C)]
 struct Ring {
     id: u32,
@@ -61,32 +61,33 @@ struct Ring {
     header_bytes: u32,
 }
 
-/// A ring that is as described here; other systems that speak Linux may leave it empty.
+/// Magic number of a ring with this layout. Linux-compatible systems may leave the ring empty.
 const MAGIC: u32 = 0xa10a_10a1;
 
 pub(super) struct Aio {
-    /// The kernel's name for it, which is the address of its ring.
+    /// The AIO context id, which is also the address of its ring.
     context: usize,
     event: OwnedFd,
 }
 
 impl Aio {
-    /// For so many operations at the same time.
+    /// Creates a context for up to `max_in_flight` concurrent operations.
     pub(super) fn new(at_once: usize) -> io::Result<Self> {
         let event = event()?;
         let mut context = 0_usize;
-        // SAFETY: the call writes a number to `context`.
+        // SAFETY: `context` is valid for writing the context id.
         check(unsafe { libc::syscall(libc::SYS_io_setup, at_once, &raw mut context) })?;
         Ok(Self { context, event })
     }
 
-    /// What every completion raises.
+    /// The eventfd that every completion signals.
     pub(super) fn event(&self) -> RawFd {
         self.event.as_raw_fd()
     }
 
-    /// Submits operations until one is refused; returns how many were taken. An error concerns the
-    /// first. What an operation refers to must stay until [`Aio::reap`] has told of it.
+    /// Submits operations until the kernel rejects one, and returns the number accepted. An error
+    /// refers to the first operation. Buffers and files must stay valid until [`Aio::reap`] reports
+    /// the completion.
     pub(super) fn submit<'a>(
         &self,
         operations: impl Iterator<Item = &'a (u32, Operation)>,
@@ -101,7 +102,8 @@ impl Aio {
             *place = request;
             count += 1;
         }
-        // SAFETY: the list has `count` requests, which the kernel copies before the call returns.
+        // SAFETY: `list` points to `count` valid requests, which the kernel copies before the call
+        // returns.
         let taken =
             unsafe { libc::syscall(libc::SYS_io_submit, self.context, count, list.as_mut_ptr()) };
         check(taken)
@@ -115,7 +117,7 @@ impl Aio {
         };
         Request {
             slot: slot.into(),
-            // Rather refused than done while the shard waits.
+            // Fail with EAGAIN instead of blocking the shard.
             rw_flags: durable | libc::RWF_NOWAIT,
             what,
             file: operation.file as u32,
@@ -128,35 +130,37 @@ impl Aio {
         }
     }
 
-    /// Tells the slot and the result of everything that has completed.
+    /// Calls `on_completion` with the slot and result of each completed operation.
     pub(super) fn reap(&self, mut told: impl FnMut(u32, i32)) {
         let start = std::ptr::with_exposed_provenance::<Ring>(self.context);
-        // SAFETY: the kernel keeps a ring at this address until `io_destroy`. What changes in it is
-        // atomic here.
+        // SAFETY: the kernel keeps the ring mapped at this address until `io_destroy`, and the
+        // fields it modifies are atomics.
         let ring = unsafe { &*start };
         if ring.magic != MAGIC || ring.incompatible != 0 {
             return self.ask(told);
         }
-        // SAFETY: the events begin behind the header.
+        // SAFETY: the event array starts `header_bytes` into the same mapping.
         let events = unsafe { start.byte_add(ring.header_bytes as usize) }.cast::<Event>();
         let mut head = ring.head.load(Ordering::Relaxed);
         while head != ring.tail.load(Ordering::Acquire) {
-            // SAFETY: `head` is below `count`, and the kernel has written what is before the tail.
+            // SAFETY: `head < count`, so the read is in bounds, and the kernel has initialized all
+            // events before `tail`.
             let event = unsafe { events.add(head as usize).read() };
             head = (head + 1) % ring.count;
-            // The kernel may write there again.
+            // Release the entry to the kernel.
             ring.head.store(head, Ordering::Release);
             told(event.slot as u32, event.result as i32);
         }
     }
 
-    /// The same by a system call.
+    /// Like `reap`, but uses the `io_getevents` system call.
     fn ask(&self, mut told: impl FnMut(u32, i32)) {
         let (mut events, at_once) =
             ([Event::default(); BATCH_MAX], libc::timespec { tv_sec: 0, tv_nsec: 0 });
         loop {
             let (room, limit) = (events.len(), &raw const at_once);
-            // SAFETY: the call writes at most `room` events to where they have room.
+            // SAFETY: `events` is valid for writing `max_events` events, and the timeout outlives
+            // the call.
             let count = unsafe {
                 let events = events.as_mut_ptr();
                 libc::syscall(libc::SYS_io_getevents, self.context, 0_usize, room, events, limit)
@@ -172,7 +176,7 @@ impl Aio {
 
 impl Drop for Aio {
     fn drop(&mut self) {
-        // SAFETY: nobody uses the context any more; the call waits for what is under way.
+        // SAFETY: the context is not used after this call, which waits for operations in flight.
         unsafe { libc::syscall(libc::SYS_io_destroy, self.context) };
     }
 }

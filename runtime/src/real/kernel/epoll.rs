@@ -1,7 +1,7 @@
-//! Events by epoll, for machines that forbid io_uring.
+//! The epoll backend, for hosts where io_uring is unavailable.
 //!
-//! A socket is put into the set once, with the first wait for it, and told of when something about it
-//! changes (`EPOLLET`), as a poll in a ring tells. Nothing is asked again before it was tried.
+//! A socket is added to the epoll set once, on its first wait, and is edge-triggered (`EPOLLET`)
+//! like an io_uring multishot poll. Callers always try the I/O before they wait again.
 #![expect(unsafe_code, reason = "system calls with pointers")]
 
 use std::cell::{Cell, RefCell};
@@ -12,38 +12,39 @@ use std::time::Duration;
 use super::files::Files;
 use super::{Completion, NOBODY, Wait};
 
-/// What is told of a socket: events that the polls of a ring have, too, with the same numbers.
+/// Events of interest for a socket. They have the same values as io_uring's poll events.
 pub(super) const SOCKET: u32 =
     (libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLET) as u32;
-/// What is told of an event: each time that it is raised, and nobody needs to read it.
+/// Events of interest for an eventfd. Edge-triggered, so the eventfd never needs to be read.
 pub(super) const EVENT: u32 = (libc::EPOLLIN | libc::EPOLLET) as u32;
 
-/// Events taken with one system call; what exceeds them comes with the next.
+/// Maximum events returned by one system call. The rest are returned by the next.
 const EVENTS_MAX: usize = 512;
 
 pub(super) struct Epoll {
     set: OwnedFd,
     events: RefCell<Vec<libc::epoll_event>>,
-    /// The kernel takes nanoseconds: since Linux 5.11, unless a profile forbids the call.
+    /// Whether `epoll_pwait2` (nanosecond timeouts) is available: Linux 5.11 or later, unless
+    /// seccomp blocks it.
     takes_nanos: Cell<bool>,
     pub(super) files: Files,
 }
 
 impl Epoll {
     pub(super) fn new(files: Files) -> io::Result<Self> {
-        // SAFETY: a system call without pointers.
+        // SAFETY: the call takes no pointers.
         let set = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         if set < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: a new descriptor that nobody else owns.
+        // SAFETY: the descriptor was just created and has no other owner.
         let set = unsafe { OwnedFd::from_raw_fd(set) };
         let events = RefCell::new(vec![libc::epoll_event { events: 0, u64: 0 }; EVENTS_MAX]);
         Ok(Self { set, events, takes_nanos: Cell::new(true), files })
     }
 
-    /// Submits what is queued, and takes the events there are. Does not sleep if somebody is to be
-    /// told of something already.
+    /// Submits queued file operations and collects events. Does not sleep if completions are
+    /// already pending.
     pub(super) fn enter(&self, wait: Wait, into: &mut Vec<Completion>) {
         self.files.submit(|event| self.watch(event, EVENT, NOBODY));
         let quiet = into.is_empty() && !self.files.has_finished();
@@ -54,7 +55,7 @@ impl Epoll {
             Wait::AtMost(time) => self.take_within(&mut events, time),
         };
         let count = count.unwrap_or_else(|error| {
-            assert!(error.kind() == io::ErrorKind::Interrupted, "epoll fails for good: {error}");
+            assert!(error.kind() == io::ErrorKind::Interrupted, "epoll failed with a fatal error: {error}");
             0
         });
         into.extend(
@@ -68,7 +69,7 @@ impl Epoll {
 
     fn take(&self, events: &mut [libc::epoll_event], millis: i32) -> io::Result<usize> {
         let (set, room) = (self.set.as_raw_fd(), events.len() as i32);
-        // SAFETY: the call writes at most `room` events to where they have room.
+        // SAFETY: `events` is valid for writing `max_events` events.
         let count = unsafe { libc::epoll_wait(set, events.as_mut_ptr(), room, millis) };
         usize::try_from(count).map_err(|_negative| io::Error::last_os_error())
     }
@@ -81,7 +82,8 @@ impl Epoll {
             };
             let (set, room) = (self.set.as_raw_fd(), events.len());
             let (limit, no_mask) = (&raw const limit, std::ptr::null::<libc::sigset_t>());
-            // SAFETY: as above; `limit` lives through the call. Not every C library has a name for it.
+            // SAFETY: `events` is valid for writing `max_events` events, and `limit` outlives the
+            // call. (A raw system call, because not every libc has a wrapper.)
             let count = unsafe {
                 let events = events.as_mut_ptr();
                 libc::syscall(libc::SYS_epoll_pwait2, set, events, room, limit, no_mask, 0_usize)
@@ -93,26 +95,27 @@ impl Epoll {
             }
             self.takes_nanos.set(false);
         }
-        // Late, but never early.
+        // Round up, so that timers may fire late but never early.
         let millis = time.as_nanos().div_ceil(1_000_000);
         self.take(events, i32::try_from(millis).unwrap_or(i32::MAX))
     }
 
-    /// Has events of a file told under a slot's number. Those that are there already are told, too.
+    /// Adds a descriptor to the epoll set under a slot number. Its current readiness is reported
+    /// too.
     pub(super) fn watch(&self, file: RawFd, events: u32, slot: u64) -> io::Result<()> {
         let mut event = libc::epoll_event { events, u64: slot };
         let set = self.set.as_raw_fd();
-        // SAFETY: the call reads `event`.
+        // SAFETY: `event` is initialized and outlives the call.
         match unsafe { libc::epoll_ctl(set, libc::EPOLL_CTL_ADD, file, &raw mut event) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
     }
 
-    /// Ends that. A file that was never watched has nothing to end.
+    /// Removes a descriptor from the epoll set. Does nothing if it is not in the set.
     pub(super) fn forget(&self, file: RawFd) {
         let none = std::ptr::null_mut();
-        // SAFETY: this command reads no event.
+        // SAFETY: `EPOLL_CTL_DEL` ignores the event pointer, so null is valid.
         unsafe { libc::epoll_ctl(self.set.as_raw_fd(), libc::EPOLL_CTL_DEL, file, none) };
     }
 }

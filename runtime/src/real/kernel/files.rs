@@ -1,9 +1,10 @@
-//! Reads and writes of files without io_uring: Linux AIO, and threads for what would wait.
+//! File reads and writes without io_uring: Linux AIO, with a thread pool for operations that would
+//! block.
 //!
-//! AIO hands an operation to the device without a thread: reads, and writes over blocks that are there
-//! already, as the journal's are. What would have to wait before that (for new blocks, a lock, a place
-//! in the device's queue) it refuses, because it is asked to, and then one of the threads for blocking
-//! work does it. io_uring does the same, within the kernel.
+//! AIO passes reads, and overwrites of allocated blocks such as journal writes, straight to the
+//! device. It rejects operations that would first have to wait for block allocation, a lock or
+//! space in the device queue (`RWF_NOWAIT`); those run on the blocking pool. io_uring does the same
+//! inside the kernel.
 #![expect(unsafe_code, reason = "system calls with pointers")]
 
 use std::cell::{OnceCell, RefCell};
@@ -22,22 +23,22 @@ use crate::Map;
 use crate::real::blocking::Blocking;
 use crate::real::remote::Remote;
 
-/// Operations that AIO has at the same time; the others wait their turn. All processes of a machine
-/// may have 65,536 together (`fs.aio-max-nr`).
+/// Maximum AIO operations in flight; the rest are queued. The limit for all processes of a host
+/// together is 65,536 (`fs.aio-max-nr`).
 const AT_ONCE_MAX: usize = 256;
 
 pub(super) struct Files {
-    /// Opened with the first operation; nothing if there is no AIO here.
+    /// Opened on the first operation. `None` if AIO is unavailable.
     aio: OnceCell<Option<Aio>>,
     wanted: bool,
     queued: RefCell<VecDeque<(u32, Operation)>>,
-    /// What AIO has, by slot.
+    /// Operations in flight in AIO, by slot.
     submitted: RefCell<Map<u32, Operation>>,
     threads: Threads,
 }
 
 impl Files {
-    /// Without AIO everything is done by threads.
+    /// If `aio` is false, all operations run on the blocking pool.
     pub(super) fn new(aio: bool, remote: &Arc<Remote>, blocking: &Rc<Blocking>) -> Self {
         let finished = Arc::new(Finished {
             completions: Mutex::default(),
@@ -57,7 +58,8 @@ impl Files {
         self.queued.borrow_mut().push_back((slot, operation));
     }
 
-    /// Hands over what is queued. `hear` is called once, with the event that completions raise.
+    /// Submits the queued operations. `register_eventfd` is called once, with the eventfd that
+    /// completions signal.
     pub(super) fn submit(&self, hear: impl FnOnce(RawFd) -> io::Result<()>) {
         if self.queued.borrow().is_empty() {
             return;
@@ -65,10 +67,10 @@ impl Files {
         let aio = self.aio.get_or_init(|| {
             let open = || Aio::new(AT_ONCE_MAX).and_then(|aio| hear(aio.event()).map(|()| aio));
             let opened = self.wanted.then(open)?;
-            opened.inspect_err(|error| tracing::debug!(%error, "no AIO: threads do it")).ok()
+            opened.inspect_err(|error| tracing::debug!(%error, "Linux AIO is unavailable; using threads for file I/O")).ok()
         });
         let Some(aio) = aio else {
-            // Taken one by one: a thread that cannot be started has its work done in here.
+            // Pop one at a time: if no thread can be started, the work runs inline here.
             while let Some((slot, operation)) = self.next() {
                 self.threads.start(slot, operation);
             }
@@ -82,7 +84,7 @@ impl Files {
                     let taken = self.queued.borrow_mut().drain(..count).collect::<Vec<_>>();
                     self.submitted.borrow_mut().extend(taken);
                 }
-                // The first of them cannot be done this way.
+                // AIO rejected the first operation, so run it on a thread.
                 _ => {
                     if let Some((slot, operation)) = self.next() {
                         self.threads.start(slot, operation);
@@ -96,7 +98,7 @@ impl Files {
         self.queued.borrow_mut().pop_front()
     }
 
-    /// Takes what has completed.
+    /// Appends all available completions to `into`.
     pub(super) fn reap(&self, into: &mut Vec<Completion>) {
         if let Some(Some(aio)) = self.aio.get()
             && !self.submitted.borrow().is_empty()
@@ -114,29 +116,30 @@ impl Files {
         self.threads.finished.take(into);
     }
 
-    /// Whether threads have ended something that nobody was told of.
+    /// Whether threads have completed operations that were not yet reaped.
     pub(super) fn has_finished(&self) -> bool {
         self.threads.finished.any.load(Ordering::SeqCst)
     }
 }
 
-/// Whether AIO has refused an operation, or written only what it could without waiting.
+/// Whether AIO rejected the operation, or wrote only the part that did not block.
 fn must_wait(operation: &Operation, result: i32) -> bool {
     match (operation.what, usize::try_from(result)) {
         (_, Err(_negative)) => result == -libc::EAGAIN || result == -libc::EOPNOTSUPP,
-        // The end of the file, or the reader's to go on with.
+        // A short read is either the end of the file or is continued by the reader.
         (What::Read, Ok(_)) => false,
         (What::Write, Ok(done)) => done < operation.count as usize,
         (What::WriteDurable, Ok(done)) => {
             let parts = operation.memory.cast_const().cast::<libc::iovec>();
-            // SAFETY: the slot holds the list of so many parts until it hears of the completion.
+            // SAFETY: the slot keeps this list of `count` iovecs alive until the completion is
+            // dispatched.
             let parts = unsafe { slice::from_raw_parts(parts, operation.count as usize) };
             done < parts.iter().map(|part| part.iov_len).sum()
         }
     }
 }
 
-/// The shard's threads for blocking work, and where they leave what came of it.
+/// The shard's blocking pool and the queue for its completions.
 struct Threads {
     blocking: Rc<Blocking>,
     finished: Arc<Finished>,
@@ -156,8 +159,8 @@ impl Threads {
 }
 
 impl Finished {
-    /// All of this is in one order (`SeqCst`): a shard that finds the call taken back finds `any`
-    /// raised, and one that falls asleep finds the call.
+    /// All accesses are `SeqCst`: a shard that has consumed the wake-up sees `any` set, and a shard
+    /// that is going to sleep sees the wake-up.
     fn put(&self, slot: u32, result: i32) {
         let completion = Completion { slot: slot.into(), result, more: false };
         self.completions.lock().unwrap_or_else(PoisonError::into_inner).push(completion);
@@ -167,18 +170,18 @@ impl Finished {
 
     fn take(&self, into: &mut Vec<Completion>) {
         if self.any.load(Ordering::SeqCst) {
-            // The flag first: what is put after this raises it again.
+            // Clear the flag first, so that a later `put` sets it again.
             self.any.store(false, Ordering::SeqCst);
             into.append(&mut self.completions.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 }
 
-/// An operation on its way to another thread.
+/// An operation that is sent to a pool thread.
 struct Work(Operation);
 
-// SAFETY: what it points to belongs to its slot, which is kept until the thread has left its
-// completion; nobody else writes there meanwhile, nor reads what it writes.
+// SAFETY: the operation's slot owns the memory it points to and is kept until the thread posts the
+// completion. Until then no other code writes that memory or reads the part being written.
 unsafe impl Send for Work {}
 
 impl Work {
@@ -186,8 +189,8 @@ impl Work {
         let Self(Operation { what, file, memory, count, position }) = self;
         let (bytes, position) = (count as usize, position as libc::off_t);
         loop {
-            // SAFETY: the slot holds the open file, and memory for as many bytes, or a list of as many
-            // parts of such memory.
+            // SAFETY: the slot keeps the file open and owns `count` bytes at `memory`, or a list of
+            // `count` iovecs and their buffers.
             let done = unsafe {
                 match what {
                     What::Read => libc::pread(file, memory.cast(), bytes, position),
@@ -199,7 +202,7 @@ impl Work {
                 }
             };
             if done >= 0 {
-                // At most 2 GiB less a page: the kernel does no more at once.
+                // Fits in an `i32`: the kernel transfers at most 2 GiB minus one page per call.
                 return done as i32;
             }
             let error = io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO);

@@ -1,21 +1,21 @@
-//! What is asked of the kernel, and the setting up of a ring as well as it allows.
+//! I/O driver options, and creation of an io_uring with the best flags that the kernel supports.
 
 use std::io;
 
 use io_uring::IoUring;
 
-/// Requests queued between two system calls; beyond that, one comes earlier.
+/// Submission queue size. A full queue is submitted early.
 const QUEUE_COUNT: u32 = 512;
 
-/// What a shard asks for. Tests ask for worse than the default.
+/// Options for the I/O driver. Tests use them to force less capable configurations.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
-    /// `None` is the best that works here.
+    /// `None` selects the best supported mode.
     pub(crate) mode: Option<Mode>,
-    /// Completions that wait to be taken; what exceeds them waits in the kernel. It also decides how
-    /// finely the kernel sorts polls, which it searches when a connection is closed.
+    /// Completion queue size; further completions overflow inside the kernel. It also sizes the
+    /// kernel's hash table of polls, which is searched when a connection closes.
     pub(crate) completions: u32,
-    /// Without a ring, files are read and written by Linux AIO; else by threads alone.
+    /// With epoll, whether to use Linux AIO for files. If false, only threads are used.
     pub(crate) aio: bool,
 }
 
@@ -25,14 +25,15 @@ impl Default for Setup {
     }
 }
 
-/// When the kernel does its part of a completion.
+/// When the kernel runs io_uring task work for completions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mode {
-    /// When this thread enters it to wait: nothing interrupts a task. Linux 6.1.
+    /// When this thread enters the kernel to wait, so that tasks are never interrupted. Requires
+    /// Linux 6.1.
     Deferred,
-    /// At the next system call. Linux 5.19.
+    /// At the next system call. Requires Linux 5.19.
     Cooperative,
-    /// At once, interrupting this thread.
+    /// Immediately, by interrupting this thread.
     Interrupting,
 }
 

@@ -1,4 +1,4 @@
-//! What belongs to the kernel for as long as an operation or a poll goes on.
+//! Slots, which own the resources that the kernel uses while an operation or poll is in flight.
 
 use std::ops::Range;
 use std::os::fd::RawFd;
@@ -9,7 +9,7 @@ use crate::Chunk;
 use crate::real::disk::Descriptor;
 use crate::real::source::{Source, Way};
 
-/// All slots; a completion names its own by number.
+/// A slab of slots. A completion identifies its slot by index.
 #[derive(Default)]
 pub(super) struct Slots {
     all: Vec<Slot>,
@@ -21,28 +21,28 @@ pub(super) enum Slot {
     /// A read or write.
     Transfer {
         waiter: Waiter,
-        /// Held for the kernel.
+        /// Keeps the buffers alive while the kernel uses them.
         _memory: Memory,
         _file: Rc<Descriptor>,
     },
-    /// A poll that tells whenever a file becomes ready one way, or once.
+    /// An io_uring poll for one direction, multishot or one-shot.
     Poll(Rc<Source>, Way),
-    /// One that tells whenever it becomes ready either way.
+    /// An epoll registration for both directions.
     Watch {
         source: Rc<Source>,
-        /// Its last completion is on its way.
+        /// The registration was cancelled and its final completion is pending.
         ends: bool,
     },
-    /// The poll of the event that other threads raise, which its owner keeps open.
+    /// The poll on the eventfd for cross-thread wake-ups. The eventfd's owner keeps it open.
     Calls(RawFd),
 }
 
-/// What the kernel reads or writes on behalf of an operation.
+/// The buffers that the kernel reads or writes for an operation.
 pub(super) enum Memory {
     One {
         _chunk: Chunk,
     },
-    /// Parts of several chunks, and the list of them.
+    /// The chunks of a vectored write and their iovec list.
     Many {
         _parts: Vec<(Chunk, Range<usize>)>,
         _list: Vec<libc::iovec>,
@@ -52,7 +52,7 @@ pub(super) enum Memory {
 pub(super) enum Waiter {
     Waits(Option<Waker>),
     Done(i32),
-    /// The future is gone; the slot goes with the completion.
+    /// The future was dropped. The slot is freed on completion.
     Gone,
 }
 
@@ -75,7 +75,7 @@ impl Slots {
         std::mem::replace(&mut self.all[number as usize], Slot::Free)
     }
 
-    /// Whether the kernel has anything.
+    /// Whether any operation or poll is in flight.
     pub(super) fn under_way(&self) -> bool {
         let ended = |slot: &Slot| {
             matches!(slot, Slot::Free | Slot::Transfer { waiter: Waiter::Done(_), .. })
@@ -83,7 +83,7 @@ impl Slots {
         !self.all.iter().all(ended)
     }
 
-    /// The numbers of all polls.
+    /// The slot numbers of all polls.
     pub(super) fn polls(&self) -> Vec<u32> {
         let is_poll =
             |slot: &Slot| matches!(slot, Slot::Poll(..) | Slot::Watch { .. } | Slot::Calls(_));
@@ -91,7 +91,8 @@ impl Slots {
         numbered.filter(|(slot, _)| is_poll(slot)).map(|(_, number)| number).collect()
     }
 
-    /// The file of a poll that is to end now, unless it does already.
+    /// Marks an epoll registration as cancelled and returns its descriptor, or `None` if it already
+    /// was.
     pub(super) fn end_watch(&mut self, number: u32) -> Option<RawFd> {
         match self.at(number) {
             Slot::Watch { ends: true, .. } => None,
@@ -101,7 +102,7 @@ impl Slots {
             }
             Slot::Calls(event) => Some(*event),
             Slot::Free | Slot::Transfer { .. } | Slot::Poll(..) => {
-                unreachable!("without a ring these are the polls")
+                unreachable!("with epoll, only registrations can be cancelled")
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A read or write, as the kernel is asked for it and as somebody waits for it.
+//! File read and write operations, and the future that awaits them.
 
 use std::future::Future;
 use std::io;
@@ -11,13 +11,13 @@ use super::Kernel;
 use super::slots::{Slot, Waiter};
 use crate::real::disk::Descriptor;
 
-/// What the kernel is asked to do. Its slot holds what it refers to.
+/// A read or write to submit. Its slot owns the file and memory that it refers to.
 #[derive(Clone, Copy)]
 pub(super) struct Operation {
     pub(super) what: What,
     pub(super) file: RawFd,
     pub(super) memory: *mut u8,
-    /// Bytes of the memory, or parts in the list that it is.
+    /// Buffer length in bytes, or the number of iovecs for a vectored write.
     pub(super) count: u32,
     pub(super) position: u64,
 }
@@ -26,7 +26,7 @@ pub(super) struct Operation {
 pub(super) enum What {
     Read,
     Write,
-    /// Of a list of parts; ends when they are on disk.
+    /// A vectored write that completes when the data is durable.
     WriteDurable,
 }
 
@@ -42,8 +42,8 @@ impl Operation {
     }
 }
 
-/// A read or write under way; ends with the kernel's result. Dropping it forgets the outcome, not
-/// the operation.
+/// A future for a read or write in flight. Dropping it discards the result but does not cancel the
+/// operation.
 pub(crate) struct Transfer {
     kernel: Rc<Kernel>,
     slot: Option<u32>,
@@ -59,7 +59,7 @@ impl Future for Transfer {
     type Output = io::Result<usize>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let number = self.slot.expect("not polled after its end");
+        let number = self.slot.expect("polled after completion");
         let mut slots = self.kernel.slots.borrow_mut();
         let Slot::Transfer { waiter, .. } = slots.at(number) else {
             unreachable!("the slot lives until this future has its result")

@@ -1,5 +1,5 @@
-//! The shard's io_uring: one system call submits everything, takes what has completed, and sleeps.
-#![expect(unsafe_code, reason = "what is submitted points to memory")]
+//! The io_uring backend. A single system call submits operations, reaps completions and sleeps.
+#![expect(unsafe_code, reason = "submission queue entries contain raw pointers")]
 
 use std::cell::RefCell;
 use std::io;
@@ -14,22 +14,24 @@ use super::{Completion, NOBODY, Wait};
 use crate::real::machine::MachineUnfit;
 use crate::real::source::Way;
 
-/// What can be queued: made by the functions below, and so never by somebody whose memory it points to.
+/// A submission queue entry. Only the functions in this module can create one, so callers cannot
+/// submit pointers to arbitrary memory.
 pub(super) struct Entry(squeue::Entry);
 
 pub(super) struct Uring {
     io: RefCell<IoUring>,
-    /// The kernel can be told that waiting for events is not waiting for a disk.
+    /// The kernel supports `NO_IOWAIT`, so that waiting for events is not accounted as iowait.
     no_iowait: bool,
 }
 
 impl Uring {
-    /// Opens a ring, and uses it: a profile may allow the one and forbid the other.
+    /// Opens a ring and tests it, because a seccomp profile may allow setup but block
+    /// `io_uring_enter`.
     pub(super) fn new(setup: Setup) -> Result<Self, MachineUnfit> {
         let mut io = setup::open(setup).map_err(MachineUnfit::of)?;
         let params = io.params();
-        // Polls that go on telling came with Linux 5.13, which has no flag of its own for them: the
-        // last one is that of something else that came with it.
+        // Multishot poll (Linux 5.13) has no feature flag. Check for resource tagging, which was
+        // added in the same release.
         let complete = params.is_feature_nodrop()
             && params.is_feature_ext_arg()
             && params.is_feature_resource_tagging();
@@ -41,7 +43,8 @@ impl Uring {
         Ok(Self { io: RefCell::new(io), no_iowait })
     }
 
-    /// Submits what is queued. Enters the kernel only if there is a reason to.
+    /// Submits queued entries. Skips the system call if there is nothing to submit, reap or wait
+    /// for.
     pub(super) fn enter(&self, wait: Wait) {
         let mut io = self.io.borrow_mut();
         let queue = io.submission();
@@ -50,15 +53,15 @@ impl Uring {
         drop(queue);
         let entered = if wait == Wait::No && idle { Ok(0) } else { self.enter_kernel(&io, wait) };
         if let Err(error) = entered {
-            // Out of time, interrupted, short of memory, or more completions than fit: all of it
-            // passes, and the next round comes back.
+            // Timeout, interruption, low memory and completion queue overflow are transient; the
+            // next round retries.
             let passing = [libc::ETIME, libc::EINTR, libc::EAGAIN, libc::EBUSY, libc::ENOMEM];
             let passes = error.raw_os_error().is_some_and(|code| passing.contains(&code));
-            assert!(passes, "io_uring_enter fails for good: {error}");
+            assert!(passes, "io_uring_enter failed with a fatal error: {error}");
         }
     }
 
-    /// Takes what has completed, as far as the kernel has told.
+    /// Drains the completion queue into `into`.
     pub(super) fn reap(&self, into: &mut Vec<Completion>) {
         into.extend(self.io.borrow_mut().completion().map(|entry| Completion {
             slot: entry.user_data(),
@@ -80,7 +83,7 @@ impl Uring {
         }
     }
 
-    /// Whether a completion waits, as far as that can be told without a system call.
+    /// Whether a completion is pending, checked without a system call.
     pub(super) fn has_events(&self) -> bool {
         let mut io = self.io.borrow_mut();
         let told = io.submission().taskrun();
@@ -89,17 +92,17 @@ impl Uring {
 
     /// Queues an entry; false if the queue is full.
     pub(super) fn push(&self, Entry(entry): &Entry) -> bool {
-        // SAFETY: what a transfer points to belongs to its slot until its last completion
-        // (`Kernel::transfer`); the other entries point to nothing.
+        // SAFETY: a transfer's slot owns the memory it points to until its last completion
+        // (`Kernel::transfer`). Other entries contain no pointers.
         unsafe { self.io.borrow_mut().submission().push(entry) }.is_ok()
     }
 }
 
-/// Does nothing, and waits for a nanosecond.
+/// Tests the ring by submitting a no-op and a 1 ns timeout.
 fn attempt(io: &mut IoUring) -> io::Result<()> {
     let pause = Timespec::new().nsec(1);
     let entries = [opcode::Nop::new().build(), opcode::Timeout::new(&raw const pause).build()];
-    // SAFETY: `pause` lives until both have completed, or the ring is closed.
+    // SAFETY: `pause` stays valid until both entries have completed or the ring is closed.
     unsafe { io.submission().push_multiple(&entries) }.map_err(io::Error::other)?;
     let mut ended = 0;
     while ended < entries.len() {
@@ -130,7 +133,7 @@ pub(super) fn transfer(operation: &Operation, slot: u32) -> Entry {
     Entry(entry.user_data(slot.into()))
 }
 
-/// Tells of reading again and again, of writing once.
+/// Builds a poll entry: multishot for reading, one-shot for writing.
 pub(super) fn poll(file: RawFd, way: Way, slot: u32) -> Entry {
     let (events, again) = match way {
         Way::In => (libc::POLLIN | libc::POLLRDHUP, true),
@@ -141,7 +144,7 @@ pub(super) fn poll(file: RawFd, way: Way, slot: u32) -> Entry {
 }
 
 pub(super) fn cancel(slot: u32) -> Entry {
-    // Not POLL_REMOVE: that fails if the poll is about to tell something. Its own completion says
-    // nothing that the cancelled operation's does not.
+    // POLL_REMOVE is not used because it fails if the poll is about to fire. The cancel's own
+    // completion is ignored; the cancelled poll's completion has all the information.
     Entry(opcode::AsyncCancel::new(slot.into()).build().user_data(NOBODY))
 }

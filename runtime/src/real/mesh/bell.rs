@@ -1,6 +1,7 @@
-//! Tells a shard that something lies in one of its rings, or that one of those it sends to has room.
+//! Wakes a shard when one of its incoming rings has messages or one of its outgoing rings has free
+//! capacity.
 //!
-//! `models.rs` tries it with every order of events.
+//! Model-checked with loom in `models.rs`.
 
 use std::sync::OnceLock;
 use std::task::Waker;
@@ -9,15 +10,15 @@ use super::threads::{AtomicBool, Ordering, fence};
 
 #[derive(Default)]
 pub(in crate::real) struct Bell {
-    /// Rung and not yet looked after.
+    /// Set by `notify` and cleared by `reset`.
     rung: AtomicBool,
-    /// Whom it wakes.
+    /// The task to wake.
     pub(in crate::real) task: OnceLock<Waker>,
 }
 
 impl Bell {
-    /// After what is to be found was put there. The fences order that against the flag, on both
-    /// sides: whoever finds the bell rung is seen by the look that follows.
+    /// Call after publishing a message. The fences on both sides order the message against the
+    /// flag: if the sender finds the flag already set, the receiver's next check sees the message.
     pub(in crate::real) fn ring(&self) {
         fence(Ordering::SeqCst);
         if !self.rung.load(Ordering::Relaxed)
@@ -28,7 +29,7 @@ impl Bell {
         }
     }
 
-    /// Before looking.
+    /// Clears the flag. Call before checking the rings.
     pub(in crate::real) fn answer(&self) {
         self.rung.store(false, Ordering::Relaxed);
         fence(Ordering::SeqCst);

@@ -15,7 +15,7 @@ pub(in crate::real) fn bound_socket(
         set_option(&socket, libc::SOL_SOCKET, option, 1)?;
     }
     let bound = with_name(addr, |name, size| {
-        // SAFETY: `name` is a socket address of `size` bytes that lives through the call.
+        // SAFETY: `name` points to a socket address of `size` bytes that outlives the call.
         check(unsafe { libc::bind(socket.as_raw_fd(), name, size) })
     });
     bound.map_err(|error| io::Error::new(error.kind(), format!("{addr}: {error}")))?;
@@ -24,15 +24,15 @@ pub(in crate::real) fn bound_socket(
 
 pub(super) fn listen(socket: &OwnedFd, backlog: u32) -> io::Result<()> {
     let backlog = libc::c_int::try_from(backlog).unwrap_or(libc::c_int::MAX);
-    // SAFETY: a system call on a descriptor that `socket` keeps open.
+    // SAFETY: `socket` keeps the descriptor open for the duration of the call.
     check(unsafe { libc::listen(socket.as_raw_fd(), backlog) })
 }
 
-/// A socket that has begun to connect.
+/// Creates a socket and starts a non-blocking connect.
 pub(super) fn connecting_socket(addr: SocketAddr) -> io::Result<OwnedFd> {
     let socket = new_socket(addr)?;
     let outcome = with_name(addr, |name, size| {
-        // SAFETY: `name` is a socket address of `size` bytes that lives through the call.
+        // SAFETY: `name` points to a socket address of `size` bytes that outlives the call.
         check(unsafe { libc::connect(socket.as_raw_fd(), name, size) })
     });
     match outcome {
@@ -41,10 +41,10 @@ pub(super) fn connecting_socket(addr: SocketAddr) -> io::Result<OwnedFd> {
     }
 }
 
-/// What became of it: `WouldBlock` while it goes on.
+/// The result of a non-blocking connect, or `WouldBlock` while it is in progress.
 pub(super) fn connected(socket: RawFd) -> io::Result<()> {
-    // SAFETY: an open, connecting socket; `ManuallyDrop` keeps the handle from closing what it does
-    // not own.
+    // SAFETY: the descriptor is an open socket, and `ManuallyDrop` prevents the borrowed handle
+    // from closing it.
     let stream = unsafe { ManuallyDrop::new(TcpStream::from_raw_fd(socket)) };
     if let Some(error) = stream.take_error()? {
         return Err(error);
@@ -57,15 +57,16 @@ pub(super) fn connected(socket: RawFd) -> io::Result<()> {
     }
 }
 
-/// The next connection and its other end, or `WouldBlock`.
+/// Accepts a connection and returns it with its peer address, or fails with `WouldBlock`.
 pub(super) fn accept(listener: RawFd) -> io::Result<(OwnedFd, SocketAddr)> {
     let none = std::ptr::null_mut();
-    // SAFETY: a system call that is asked for no address; it returns a new descriptor.
+    // SAFETY: both address pointers are null, which `accept4` allows.
     let socket = unsafe { libc::accept4(listener, none, none.cast(), libc::SOCK_CLOEXEC) };
     check(socket)?;
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor was just created and has no other owner.
     let stream = TcpStream::from(unsafe { OwnedFd::from_raw_fd(socket) });
-    // It may have gone away while it waited; then the next one counts.
+    // The peer may have disconnected while in the backlog. `Interrupted` makes the caller accept
+    // the next connection.
     let peer = stream.peer_addr().map_err(|_gone| io::ErrorKind::Interrupted)?;
     Ok((stream.into(), peer))
 }
@@ -76,17 +77,19 @@ pub(super) fn shutdown(socket: RawFd, how: Shutdown) {
         Shutdown::Write => libc::SHUT_WR,
         Shutdown::Both => libc::SHUT_RDWR,
     };
-    // SAFETY: a system call on a descriptor its owner keeps open. It fails only if the connection
-    // is gone already, which is what was wanted.
+    // SAFETY: the owner keeps the descriptor open. (The call fails only if the connection is
+    // already closed.)
     unsafe { libc::shutdown(socket, how) };
 }
 
-/// Sends a reset now, whoever else holds the socket: to connect to no address is how Linux is told to abort a connection.
+/// Sends a TCP RST immediately, even if other references to the socket exist. On Linux, connecting
+/// to `AF_UNSPEC` aborts a connection.
 pub(super) fn reset(socket: RawFd) {
     let nowhere =
         libc::sockaddr { sa_family: libc::AF_UNSPEC as libc::sa_family_t, sa_data: [0; 14] };
     let bytes = size_of::<libc::sockaddr>() as libc::socklen_t;
-    // SAFETY: a system call on a descriptor its owner keeps open, which only reads an address of that size.
+    // SAFETY: the owner keeps the descriptor open, and the address is valid for reading `bytes`
+    // bytes.
     if unsafe { libc::connect(socket, &raw const nowhere, bytes) } != 0 {
         shutdown(socket, Shutdown::Both);
     }
@@ -103,7 +106,7 @@ pub(in crate::real) fn set_option(
 
 pub(super) fn set_option_of(socket: RawFd, level: i32, option: i32, value: i32) -> io::Result<()> {
     let (at, size) = (std::ptr::from_ref(&value).cast(), size_of::<i32>() as libc::socklen_t);
-    // SAFETY: `at` points to `size` bytes that live through the call.
+    // SAFETY: `at` points to `size` bytes that outlive the call.
     check(unsafe { libc::setsockopt(socket, level, option, at, size) })
 }
 
@@ -121,8 +124,8 @@ pub(in crate::real) fn local_addr(socket: &OwnedFd) -> io::Result<SocketAddr> {
 }
 
 pub(super) fn local_addr_of(socket: RawFd) -> io::Result<SocketAddr> {
-    // SAFETY: the descriptor is an open socket; the listener type is a mere handle here, and
-    // `ManuallyDrop` keeps it from closing what it does not own.
+    // SAFETY: the descriptor is an open socket. `TcpListener` serves only as a borrowed handle, and
+    // `ManuallyDrop` prevents it from closing the descriptor.
     let socket = unsafe { ManuallyDrop::new(TcpListener::from_raw_fd(socket)) };
     socket.local_addr()
 }
@@ -130,14 +133,14 @@ pub(super) fn local_addr_of(socket: RawFd) -> io::Result<SocketAddr> {
 fn new_socket(addr: SocketAddr) -> io::Result<OwnedFd> {
     let family = if addr.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
     let kind = libc::SOCK_STREAM | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: a system call without pointers.
+    // SAFETY: the call takes no pointers.
     let socket = unsafe { libc::socket(family, kind, 0) };
     check(socket)?;
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(socket) })
 }
 
-/// Calls with the address as the kernel reads it.
+/// Calls `call` with `addr` as a C `sockaddr` and its length.
 fn with_name<T>(
     addr: SocketAddr,
     call: impl FnOnce(*const libc::sockaddr, libc::socklen_t) -> T,

@@ -1,8 +1,8 @@
-//! Calls from other threads to one that may sleep.
+//! A queue of wake-ups from other threads to a thread that may be sleeping.
 //!
-//! Neither side can miss the other: the thread that is called says that it sleeps and then looks for
-//! calls, a caller leaves its call and then looks whether the thread sleeps. A fence on each side
-//! keeps the two steps in this order. `models.rs` tries it with every order of events.
+//! No wake-up is lost: the receiver sets `sleeping` and then checks for wake-ups, while a sender
+//! posts its wake-up and then checks `sleeping`. A fence on each side keeps the two steps in order.
+//! Model-checked with loom in `models.rs`.
 
 use std::sync::PoisonError;
 
@@ -10,9 +10,10 @@ use super::threads::{AtomicBool, Mutex, Ordering, fence};
 
 pub(in crate::real) struct Calls<T> {
     waiting: Mutex<Vec<T>>,
-    /// Something was put there since the last [`Calls::take`].
+    /// Whether a wake-up was posted since the last [`Calls::take`].
     called: AtomicBool,
-    /// Changed by swaps only: loom does not know that no store comes between the two halves of one.
+    /// Modified only with swaps, because loom does not model that a plain store cannot occur in the
+    /// middle of a swap.
     sleeping: AtomicBool,
 }
 
@@ -25,32 +26,32 @@ impl<T> Calls<T> {
         }
     }
 
-    /// Leaves a call; true if the thread sleeps and nobody else wakes it.
+    /// Queues a wake-up. Returns true if the thread is sleeping and the caller must wake it.
     pub(in crate::real) fn put(&self, call: T) -> bool {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(call);
         self.call()
     }
 
-    /// The same for what the caller has left elsewhere.
+    /// Like `put`, for work that the caller has queued elsewhere.
     pub(in crate::real) fn call(&self) -> bool {
         self.called.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         self.sleeping.load(Ordering::Relaxed) && self.sleeping.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether there may be any.
+    /// Whether wake-ups may be pending.
     pub(in crate::real) fn any(&self) -> bool {
         self.called.load(Ordering::Relaxed)
     }
 
-    /// Moves all of them into `into`.
+    /// Moves all pending wake-ups into `into`.
     pub(in crate::real) fn take(&self, into: &mut Vec<T>) {
-        // The flag first: whoever raises it after this has put a call that the next look finds.
+        // Clear the flag first, so that a wake-up posted after this is found by the next check.
         self.called.store(false, Ordering::Relaxed);
         into.append(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Says that the thread sleeps from now on; false if somebody has called already.
+    /// Marks the thread as sleeping. Returns false if a wake-up is already pending.
     pub(in crate::real) fn sleep(&self) -> bool {
         let _was_awake = self.sleeping.swap(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);

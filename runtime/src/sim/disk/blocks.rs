@@ -1,4 +1,5 @@
-//! A file's blocks in groups that are shared until changed: a copy costs one count per group.
+//! Copy-on-write storage for a file's blocks. Blocks are grouped, so that a clone costs one
+//! reference count per group.
 
 use std::rc::Rc;
 
@@ -10,7 +11,7 @@ pub(super) const ZEROS: Block = [0; BLOCK_BYTES];
 const GROUP: usize = 64;
 type Group = [Option<Rc<Block>>; GROUP];
 
-/// Blocks by index. A block that is not there was never written and reads as zeros.
+/// Blocks by index. A missing block was never written and reads as zeros.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blocks(Vec<Option<Rc<Group>>>);
 
@@ -20,7 +21,7 @@ impl Blocks {
         self.0.get(group)?.as_ref()?[inside].as_ref()
     }
 
-    /// Where a block is, to change it.
+    /// Mutable access to a block's slot. Copies its group if it is shared.
     pub(super) fn slot(&mut self, index: u64) -> &mut Option<Rc<Block>> {
         let (group, inside) = place(index);
         if self.0.len() <= group {
@@ -30,14 +31,14 @@ impl Blocks {
         &mut Rc::make_mut(group)[inside]
     }
 
-    /// Puts a block there, or takes it away.
+    /// Sets or removes a block.
     pub(super) fn set(&mut self, index: u64, block: Option<Rc<Block>>) {
         if block.is_some() || self.get(index).is_some() {
             *self.slot(index) = block;
         }
     }
 
-    /// How many blocks from `first` on are there.
+    /// Number of allocated blocks at index `first` or above.
     pub(super) fn count_from(&self, first: u64) -> u64 {
         let (group, inside) = place(first);
         let mut count = 0;
@@ -48,7 +49,7 @@ impl Blocks {
         count as u64
     }
 
-    /// Ends the blocks at `len` bytes, zeroing the rest of the last.
+    /// Truncates to `len` bytes, zeroing the rest of the last block.
     pub(super) fn cut(&mut self, len: u64) {
         let end = len.div_ceil(BLOCK_BYTES as u64);
         let (group, inside) = place(end);

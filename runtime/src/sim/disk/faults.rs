@@ -1,8 +1,8 @@
-//! What a simulated device does wrong, and how fast it is.
+//! Fault injection and latency settings of the simulated disk.
 
 use std::time::Duration;
 
-/// What can be done to a disk.
+/// The kinds of disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskOp {
     /// `File::read_at`, `Disk::read_to_end`.
@@ -20,14 +20,14 @@ pub enum DiskOp {
 /// How long operations take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Latency {
-    /// At least this.
+    /// Minimum latency.
     pub least: Duration,
-    /// Plus up to this, evenly.
+    /// Maximum additional latency, uniformly distributed.
     pub spread: Duration,
 }
 
 impl Latency {
-    /// No time at all: the operation is done within the call.
+    /// Zero latency: the operation completes without yielding.
     pub const NONE: Self = Self { least: Duration::ZERO, spread: Duration::ZERO };
 
     const fn micros(least: u64, spread: u64) -> Self {
@@ -35,45 +35,47 @@ impl Latency {
     }
 }
 
-/// What the device does wrong, and how fast it is. Chances are per operation, 0 to 1.
+/// Faults and latencies of a simulated disk. Probabilities are per operation, from 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DiskFaults {
-    /// Only files whose path contains this; all if empty.
+    /// Inject random faults only for paths that contain this string. Empty matches all paths.
     pub only: String,
-    /// A read fails.
+    /// Probability that a read fails.
     pub read_error: f64,
-    /// A read returns a block's earlier version.
+    /// Probability that a read returns a stale version of a block.
     pub read_old: f64,
-    /// A read returns one bit flipped; the disk still has it right.
+    /// Probability that a read returns one flipped bit. The stored data stays intact.
     pub read_flip: f64,
-    /// A write fails; how much of it landed is open.
+    /// Probability that a write fails. An unknown part of it may have been written.
     pub write_error: f64,
-    /// A write stops short of its end for want of space, although there is some.
+    /// Probability of a short write that reports a full disk although space is available.
     pub write_short: f64,
-    /// A write succeeds at another place in the same file.
+    /// Probability that a write succeeds but goes to another position in the same file.
     pub write_misdirected: f64,
-    /// A sync fails; what it would have covered is lost, and the next sync succeeds.
+    /// Probability that a sync fails. The writes it would have covered are lost, and the next sync
+    /// succeeds.
     pub sync_error: f64,
-    /// Syncs and synchronous writes return Ok and do nothing: a device that lies.
+    /// If true, syncs and synchronous writes succeed without making anything durable.
     pub sync_lies: bool,
     /// The device's size; unbounded if `None`.
     pub capacity_bytes: Option<u64>,
-    /// Time of reads.
+    /// Read latency.
     pub read: Latency,
-    /// Time of writes.
+    /// Write latency.
     pub write: Latency,
-    /// Time of syncs, and on top of a synchronous write.
+    /// Sync latency. Also added to synchronous writes.
     pub sync: Latency,
-    /// Time of everything else.
+    /// Latency of all other operations.
     pub name: Latency,
-    /// On top of their time, reads and writes stand in one line that moves so fast; in none if `None`.
+    /// Bandwidth limit shared by reads and writes, applied on top of their latency. `None` is
+    /// unlimited.
     pub bytes_per_second: Option<u32>,
-    /// An operation takes `outlier_time` longer.
+    /// Probability that an operation takes `outlier_time` longer.
     pub outlier: f64,
-    /// See `outlier`.
+    /// Extra latency of an outlier operation.
     pub outlier_time: Duration,
-    /// After so many operations in all the power is cut: nothing completes any more
-    /// ([`SimDisk::halted`](super::SimDisk::halted)).
+    /// Cut the power after this many operations in total; no operation completes afterwards (see
+    /// [`SimDisk::halted`](super::SimDisk::halted)).
     pub halt_after_ops: Option<u64>,
 }
 
@@ -104,7 +106,7 @@ impl Default for DiskFaults {
 }
 
 impl DiskFaults {
-    /// A healthy device that takes no time: for tests that make many images.
+    /// A healthy device with zero latency, for tests that create many crash images.
     pub fn instant() -> Self {
         let none = Latency::NONE;
         Self { read: none, write: none, sync: none, name: none, ..Self::default() }
@@ -114,9 +116,9 @@ impl DiskFaults {
 /// How a power cut treats unsynced sectors.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CrashPlan {
-    /// The chance that a sector of a torn write has the new bytes. (A quarter of the writes are
-    /// lost whole, a quarter survive whole.)
+    /// Probability that a sector of a torn write has the new contents. (A quarter of the writes are
+    /// lost entirely, and a quarter survive intact.)
     pub survive: f64,
-    /// The chance that an unsynced sector is garbage.
+    /// Probability that an unsynced sector contains garbage.
     pub garbage: f64,
 }

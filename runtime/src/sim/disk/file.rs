@@ -70,7 +70,7 @@ impl File {
         }
         if flip && count > 0 {
             let (byte, bit) = (rng.below(count as u64) as usize, rng.below(8));
-            chunk.unique().expect("nobody else has seen it")[byte] ^= 1 << bit;
+            chunk.unique().expect("the chunk is not shared yet")[byte] ^= 1 << bit;
         }
         Ok(chunk.slice(0..count).into())
     }

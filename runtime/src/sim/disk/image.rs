@@ -1,4 +1,5 @@
-//! Everything a simulated device holds: names and inodes, as seen and as a power cut would leave them.
+//! The contents of a simulated disk: directory entries and inodes, in their visible and durable
+//! states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -11,16 +12,16 @@ use super::{CrashPlan, not_found};
 use crate::chunk::BLOCK_BYTES;
 use crate::random::Rng;
 
-/// Everything the device holds. Cloning shares it all.
+/// The full state of a simulated disk. Clones share all data.
 #[derive(Clone, Default)]
 pub(super) struct Image {
     pub(super) visible: Rc<Names>,
     durable: Rc<Names>,
     pending: Vec<NameChange>,
     inodes: BTreeMap<u64, Rc<Inode>>,
-    /// How many times a file is open; gone with the process.
+    /// Open handle count per inode. Reset when the process exits.
     pub(super) open: BTreeMap<u64, usize>,
-    /// Numbers inodes and writes.
+    /// Counter for inode and write numbers.
     next: u64,
 }
 
@@ -126,14 +127,14 @@ impl Image {
         for change in &synced {
             durable.apply(change);
             if let NameChange::Move { from, .. } = change {
-                // It has moved on: its creation elsewhere must not bring the old name back.
+                // The entry was renamed, so its pending creation must not bring the old name back.
                 self.pending.retain(|c| !matches!(c, NameChange::Put(at, _) if at == from));
             }
         }
         self.prune();
     }
 
-    /// Makes every change of a name durable.
+    /// Makes all pending directory changes durable.
     pub(super) fn sync_all_names(&mut self) {
         let durable = Rc::make_mut(&mut self.durable);
         for change in self.pending.drain(..) {
@@ -141,7 +142,8 @@ impl Image {
         }
     }
 
-    /// Frees what no name, durable or not, and no open file refers to.
+    /// Frees inodes that no directory entry (visible, durable or pending) and no open file refers
+    /// to.
     pub(super) fn prune(&mut self) {
         let mut named: BTreeSet<u64> = self.visible.inodes().collect();
         named.extend(self.durable.inodes());
@@ -160,7 +162,7 @@ impl Image {
     pub(super) fn crashed(&self, plan: &CrashPlan, rng: &mut Rng) -> Self {
         let mut names = self.durable.clone();
         if !self.pending.is_empty() {
-            // File systems journal names in order: some prefix survives.
+            // File systems journal directory changes in order, so a prefix of them survives.
             let survive = rng.below(self.pending.len() as u64 + 1) as usize;
             let changed = Rc::make_mut(&mut names);
             for change in &self.pending[..survive] {

@@ -1,5 +1,4 @@
-//! One file's contents on a simulated disk: what is durable, what is visible, and the writes in
-//! between.
+//! The contents of one simulated file: its durable data, its visible data and its pending writes.
 
 use std::rc::Rc;
 
@@ -11,24 +10,24 @@ use crate::random::Rng;
 const SECTOR_BYTES: usize = 512;
 const SECTORS: usize = BLOCK_BYTES / SECTOR_BYTES;
 
-/// Blocks are shared between versions, clones and crash images; nothing changes them in place.
+/// Blocks are copy-on-write and shared between versions, clones and crash images.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     visible: Blocks,
     visible_len: u64,
     durable: Blocks,
     durable_len: u64,
-    /// Blocks from the start for which space is reserved.
+    /// Number of preallocated blocks at the start of the file.
     reserved_blocks: u64,
-    /// Writes that no sync covers, in the order in which they were submitted.
+    /// Unsynced writes, in submission order.
     pending: Vec<Pending>,
-    /// Lengths the file had since its last sync, each with its number.
+    /// The file's lengths since its last sync, as (sequence number, length).
     pending_lens: Vec<(u64, u64)>,
-    /// Numbers the lengths; and the newest that is durable. Syncs may end in another order than
-    /// they began: an older one must not bring an older length back.
+    /// Sequence numbers of the latest length and the latest durable length. Syncs may complete out
+    /// of order, and an older sync must not restore an older length.
     len_number: u64,
     durable_len_number: u64,
-    /// Versions that were overwritten, for reads that return old data. Kept only on request.
+    /// Overwritten block versions, for stale reads. Kept only if that fault is enabled.
     overwritten: Vec<(u64, Rc<Block>)>,
 }
 
@@ -37,11 +36,11 @@ struct Pending {
     number: u64,
     first: u64,
     blocks: Vec<Option<Rc<Block>>>,
-    /// Its completion was reported; else it is in flight.
+    /// True once the write has completed; false while it is in flight.
     done: bool,
 }
 
-/// What a sync will make durable: taken when it starts.
+/// The writes and length that a sync will make durable, captured when it starts.
 pub(super) struct Covered {
     numbers: Vec<u64>,
     len: u64,
@@ -60,11 +59,11 @@ impl Inode {
         let old: Vec<_> = self.overwritten.iter().filter(|(at, _)| *at == index).collect();
         (!old.is_empty()).then(|| old[rng.below(old.len() as u64) as usize].1.clone())
     }
-    /// Blocks that take space.
+    /// Number of allocated blocks.
     pub(super) fn used_blocks(&self) -> u64 {
         self.reserved_blocks + self.visible.count_from(self.reserved_blocks)
     }
-    /// Blocks of a range that would take new space.
+    /// Number of blocks in the range that are not yet allocated.
     pub(super) fn new_blocks(&self, first: u64, count: u64) -> u64 {
         let taken =
             |index: &u64| *index < self.reserved_blocks || self.visible.get(*index).is_some();
@@ -94,7 +93,8 @@ impl Inode {
         self.set_len(len);
     }
 
-    /// The device has the write; whether and when it lands is open until it is done and synced.
+    /// Records a submitted write. It is not guaranteed to be durable until it has completed and
+    /// been synced.
     pub(super) fn submit(&mut self, number: u64, first: u64, bytes: &[u8]) {
         let blocks = bytes.chunks(BLOCK_BYTES).map(|part| {
             let mut block = ZEROS;
@@ -105,8 +105,8 @@ impl Inode {
         self.pending.push(Pending { number, first, blocks, done: false });
     }
 
-    /// Completes a write: everybody sees its first `blocks` blocks; the file ends at `end` at
-    /// least. A synchronous one is durable too.
+    /// Completes a write: makes its first `blocks` blocks visible and extends the file to at least
+    /// `end`. A synchronous write also becomes durable.
     pub(super) fn complete(
         &mut self,
         number: u64,
@@ -122,7 +122,7 @@ impl Inode {
         self.pending[at].blocks.truncate(blocks);
         let (first, written) = (self.pending[at].first, self.pending[at].blocks.clone());
         for (index, block) in (first..).zip(written) {
-            // A later write to the same block is durable already: everybody sees that one.
+            // A later write to this block is already durable and stays visible.
             let Some(block) = block else { continue };
             if keep_old && let Some(old) = self.visible.get(index) {
                 self.overwritten.push((index, old.clone()));
@@ -133,21 +133,21 @@ impl Inode {
             self.set_len(end);
         }
         if synchronous {
-            // With the write goes the file's length, as it is now.
+            // A synchronous write also makes the current file length durable.
             let (len, len_number) = (self.visible_len, self.len_number);
             let covered = Covered { numbers: vec![number], len, len_number };
             self.make_durable(&covered);
         }
     }
 
-    /// The write went to another place and nobody noticed.
+    /// Silently redirects a pending write to block `to`.
     pub(super) fn misdirect(&mut self, number: u64, to: u64) {
         if let Some(pending) = self.pending.iter_mut().find(|pending| pending.number == number) {
             pending.first = to;
         }
     }
 
-    /// What a sync that starts now will cover.
+    /// The state that a sync starting now will make durable.
     pub(super) fn covered(&self) -> Covered {
         let done = self.pending.iter().filter(|pending| pending.done);
         Covered {
@@ -172,7 +172,7 @@ impl Inode {
         self.pending = left;
         for pending in landed {
             for (index, block) in (pending.first..).zip(pending.blocks) {
-                // An older write to the same block can no longer win.
+                // Older pending writes to this block must no longer overwrite it.
                 for older in &mut self.pending {
                     if older.number < pending.number && index >= older.first {
                         let inside = (index - older.first) as usize;
@@ -189,7 +189,7 @@ impl Inode {
         self.overwritten.clear();
     }
 
-    /// A failed sync: what it would have covered is gone, and marked clean.
+    /// Simulates a failed sync: the covered writes are dropped and marked clean.
     pub(super) fn lose(&mut self, covered: &Covered) {
         let mut lost = Vec::new();
         self.pending.retain(|pending| {
@@ -206,7 +206,7 @@ impl Inode {
         }
     }
 
-    /// Flips one bit, everywhere.
+    /// Flips one bit in both the visible and the durable data.
     pub(super) fn flip(&mut self, position: u64, bit: u8) {
         let (index, byte) =
             (position / BLOCK_BYTES as u64, (position % BLOCK_BYTES as u64) as usize);
@@ -217,7 +217,8 @@ impl Inode {
         }
     }
 
-    /// What the next process finds: completed writes are there, those in flight by chance.
+    /// The file after the process is killed: completed writes are visible, and writes in flight
+    /// complete at random.
     pub(super) fn killed(&self, rng: &mut Rng) -> Self {
         let mut next = self.clone();
         let flying: Vec<(u64, u64, usize)> = next
@@ -243,7 +244,7 @@ impl Inode {
             && self.durable_len == self.visible_len
     }
 
-    /// What a power cut leaves.
+    /// The file after a power loss.
     pub(super) fn crashed(&self, plan: &CrashPlan, rng: &mut Rng) -> Self {
         let mut blocks = self.durable.clone();
         for pending in &self.pending {
@@ -265,7 +266,8 @@ impl Inode {
     }
 }
 
-/// One unsynced write meets a power cut: it may be whole, lost, or torn by sectors in any order.
+/// Applies an unsynced write during a power loss. It survives intact, is lost, or is torn at
+/// arbitrary sectors.
 fn land_by_chance(
     blocks: &mut Blocks,
     durable: &Blocks,
@@ -278,8 +280,8 @@ fn land_by_chance(
         1 => 1.0,
         _ => plan.survive,
     };
-    // Space that was never synced: the file system may not know yet that it was written, and then
-    // it reads as zeros, whatever the device holds.
+    // For space that was never synced, the file system may not have recorded the write. It then
+    // reads as zeros regardless of what the device holds.
     let forgotten = rng.chance(0.5);
     for (index, block) in (pending.first..).zip(&pending.blocks) {
         let Some(block) = block else { continue };

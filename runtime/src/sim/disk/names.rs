@@ -1,4 +1,4 @@
-//! The names on a simulated disk, as everyone sees them and as a power cut would leave them.
+//! The directory entries of a simulated disk, and their pending changes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ pub(super) enum Entry {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names(BTreeMap<Key, Entry>);
 
-/// A change of names that no directory sync has made durable yet.
+/// A directory change that has not been synced yet.
 #[derive(Clone, Debug)]
 pub(super) enum NameChange {
     Put(Key, Entry),
@@ -104,7 +104,7 @@ impl Names {
         }
     }
 
-    /// Removes what has lost its directory.
+    /// Removes entries whose parent directory no longer exists.
     pub(super) fn drop_orphans(&mut self) {
         loop {
             let orphans: Vec<Key> =

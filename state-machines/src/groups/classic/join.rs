@@ -1,4 +1,5 @@
-//! Joining: new members, members that come back, static members that take over their old place.
+//! JoinGroup handling: new members, rejoining members, and static members that replace their
+//! previous instance.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use protocol::ErrorCode;
 use super::member::Protocol;
 use super::{Action, Asker, Claim, Classic, Member, NEW_MEMBER_PATIENCE, Now, State, Writing};
 
-/// A client that wants to be a member.
+/// A JoinGroup request, as input to the state machine.
 #[derive(Debug, Clone)]
 pub struct Join {
-    /// Empty if it has none.
+    /// Empty if the client has no member ID yet.
     pub member_id: Rc<str>,
     pub instance_id: Option<Rc<str>>,
     pub client_id: Rc<str>,
@@ -21,15 +22,15 @@ pub struct Join {
     pub rebalance_timeout: Duration,
     pub protocol_type: Rc<str>,
     pub protocols: Vec<Protocol>,
-    /// The id it gets if it has none; nobody has it.
+    /// An unused member ID, assigned if the client has none.
     pub new_id: Rc<str>,
-    /// It must come again with its id before it counts (KIP-394).
+    /// A new dynamic member must rejoin with its assigned ID before it is admitted (KIP-394).
     pub must_know_id: bool,
-    /// It understands that it need not share out anything (KIP-814).
+    /// The client supports the `skip_assignment` response field (KIP-814).
     pub can_skip: bool,
 }
 
-/// What a client is told about its join.
+/// The content of a JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
     pub code: ErrorCode,
@@ -39,12 +40,12 @@ pub struct Joined {
     pub leader: String,
     pub skip_assignment: bool,
     pub member_id: String,
-    /// Id, static name and metadata of every member; for the leader only.
+    /// The member ID, instance ID and metadata of every member. Sent only to the group leader.
     pub members: Vec<(String, Option<String>, Bytes)>,
 }
 
 impl Joined {
-    /// It is no member.
+    /// Creates an error response.
     pub fn refused(code: ErrorCode, member_id: &str) -> Self {
         Self {
             code,
@@ -60,7 +61,7 @@ impl Joined {
 }
 
 impl Classic {
-    /// Somebody wants to be a member.
+    /// Handles a JoinGroup request.
     pub fn join(&mut self, now: Now, asker: Asker, join: Join, out: &mut Vec<Action>) {
         if !self.has_room_for(&join.member_id) {
             self.remove(&join.member_id, ErrorCode::GroupMaxSizeReached, out);
@@ -97,7 +98,7 @@ impl Classic {
         }
     }
 
-    /// Whether the kind is the group's, and there is a protocol that all members would know.
+    /// Whether the request has the group's protocol type and a protocol that all members support.
     fn suits(&self, join: &Join) -> bool {
         if self.members.is_empty() {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
@@ -139,9 +140,9 @@ impl Classic {
         let same = self.members.get(&id).is_some_and(|member| member.protocols == join.protocols);
         let stands = match self.state {
             State::PreparingRebalance => false,
-            // Its answer may have been lost.
+            // The previous response may have been lost.
             State::CompletingRebalance => same,
-            // A leader that joins wants the work to be shared out anew.
+            // A JoinGroup from the leader always triggers a rebalance.
             State::Stable => same && !self.is_leader(&id),
             State::Empty => {
                 let refused = Joined::refused(ErrorCode::UnknownMemberId, &id);
@@ -158,7 +159,7 @@ impl Classic {
         }
     }
 
-    /// Takes in a member that was not there.
+    /// Adds a new member and starts or continues a rebalance.
     fn admit(&mut self, now: Now, asker: Asker, id: Rc<str>, join: Join, out: &mut Vec<Action>) {
         self.pending.remove(&id);
         if self.state == State::PreparingRebalance && self.is_initial {
@@ -191,7 +192,7 @@ impl Classic {
         self.rebalance(now, out);
     }
 
-    /// Notes what a member that joins again wants now, and that it waits.
+    /// Updates a rejoining member's metadata and records its pending JoinGroup request.
     fn update(&mut self, now: Now, id: &str, asker: Asker, join: Join, out: &mut Vec<Action>) {
         let Some(member) = self.members.get_mut(id) else { return };
         member.protocols = join.protocols;
@@ -200,15 +201,15 @@ impl Classic {
         member.client_id = join.client_id;
         member.client_host = join.client_host;
         if let Some(before) = member.joining.replace(asker) {
-            // Its client has given that one up.
+            // The client has abandoned its earlier request.
             let refused = Joined::refused(ErrorCode::RebalanceInProgress, id);
             out.push(Action::Joined(before, refused));
         }
         self.renew(now, id);
     }
 
-    /// A static member has come back without its id: it gets a new one and its old place, and whoever still uses the
-    /// old id is fenced.
+    /// Handles a static member that rejoins without a member ID. It keeps its assignment under a
+    /// new ID, and the old ID is fenced.
     fn take_over(
         &mut self,
         now: Now,
@@ -238,13 +239,15 @@ impl Classic {
         let can_skip = join.can_skip;
         let stays = self.state == State::Stable && self.choose_protocol() == self.protocol;
         if stays && self.same_topics(&before, &id) {
-            // Nothing changes but the name: it has its share back as soon as that is on disk.
+            // Only the member ID changes, so no rebalance is needed. Respond once the new ID is
+            // written.
             let mut answer = self.generation_for(&id);
             let leads = self.is_leader(&id);
             if can_skip {
                 answer.skip_assignment = leads;
             } else {
-                // It must not share out anything, so it is told that the old id leads.
+                // The client must not compute an assignment, so report the old member ID as the
+                // leader.
                 answer.leader = told_leader.as_deref().unwrap_or_default().to_owned();
                 answer.members.clear();
             }
@@ -262,7 +265,8 @@ impl Classic {
         self.rebalance(now, out);
     }
 
-    /// Whether a member that came back reads what it read before, as far as the chosen protocol says.
+    /// Whether a rejoining member subscribes to the same topics as before, under the selected
+    /// protocol.
     fn same_topics(&self, before: &[Protocol], id: &str) -> bool {
         let (Some(protocol), Some(member)) = (self.protocol.as_deref(), self.members.get(id))
         else {
@@ -275,7 +279,7 @@ impl Classic {
         })
     }
 
-    /// The current generation, as told to one of its members.
+    /// Builds the JoinGroup response of the current generation for member `id`.
     pub(super) fn generation_for(&self, id: &str) -> Joined {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = if self.is_leader(id) {

@@ -1,4 +1,4 @@
-//! Leaving: by themselves, or sent away by an administrator.
+//! LeaveGroup handling, for members that leave and members that an administrator removes.
 
 use std::rc::Rc;
 
@@ -6,16 +6,16 @@ use protocol::ErrorCode;
 
 use super::{Action, Claim, Classic, Now};
 
-/// A member that goes.
+/// A member listed in a LeaveGroup request.
 #[derive(Debug, Clone)]
 pub struct Leaving {
-    /// Empty if the static name says enough.
+    /// May be empty if `instance_id` identifies the member.
     pub member_id: Rc<str>,
     pub instance_id: Option<Rc<str>>,
 }
 
 impl Classic {
-    /// Members go; gives what each is told.
+    /// Removes the given members and returns an error code for each.
     pub fn leave(
         &mut self,
         now: Now,

@@ -8,10 +8,10 @@ use runtime::Nanos;
 
 use super::{Asker, Classic, State};
 
-/// A way of sharing work and what the leader must know of the member for it; both opaque.
+/// A protocol (assignor) name and the member's metadata for it. Both are opaque to the broker.
 pub type Protocol = (Rc<str>, Bytes);
 
-/// A member.
+/// A member of a classic group.
 #[derive(Debug)]
 pub struct Member {
     pub(super) instance_id: Option<Rc<str>>,
@@ -19,23 +19,23 @@ pub struct Member {
     pub(super) client_host: Rc<str>,
     pub(super) session_timeout: Duration,
     pub(super) rebalance_timeout: Duration,
-    /// The one it likes best first.
+    /// The supported protocols, in order of preference.
     pub(super) protocols: Vec<Protocol>,
     pub(super) share: Bytes,
-    /// Its join that waits for the others.
+    /// The member's JoinGroup request, while it waits for the other members to join.
     pub(super) joining: Option<Asker>,
-    /// Its sync that waits for the leader.
+    /// The member's SyncGroup request, while it waits for the leader's assignment.
     pub(super) syncing: Option<Asker>,
-    /// It has asked for the share of this generation.
+    /// The member has sent SyncGroup in this generation.
     pub(super) has_synced: bool,
-    /// It was never told that it is a member, so it cannot send heartbeats.
+    /// The member has not received its first JoinGroup response, so it cannot send heartbeats yet.
     pub(super) is_new: bool,
-    /// If nothing is heard from it until then, it is dead.
+    /// When the member's session expires, unless it is renewed.
     pub(super) deadline: Nanos,
 }
 
 impl Member {
-    /// What it sent for a protocol.
+    /// Returns the member's metadata for `protocol`, or empty bytes if it does not support it.
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         let known = self.protocols.iter().find(|(name, _)| **name == *protocol);
         known.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
@@ -46,7 +46,7 @@ impl Member {
     }
 }
 
-/// A member as administrators see it.
+/// A member as reported by DescribeGroups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub member_id: String,
@@ -58,7 +58,8 @@ pub struct Described {
 }
 
 impl Classic {
-    /// The members; what they read and hold only while the group is stable, as Kafka tells it.
+    /// Describes the members. As in Kafka, metadata and assignments are included only while the
+    /// group is stable.
     pub fn describe(&self) -> Vec<Described> {
         let stable = (self.state == State::Stable).then_some(self.protocol.as_deref()).flatten();
         let describe = |(id, member): (&Rc<str>, &Member)| Described {
@@ -72,12 +73,13 @@ impl Classic {
         self.members.iter().map(describe).collect()
     }
 
-    /// The protocol of the generation, while the group is stable.
+    /// Returns the selected protocol if the group is stable.
     pub fn stable_protocol(&self) -> Option<&str> {
         self.protocol.as_deref().filter(|_| self.state == State::Stable)
     }
 
-    /// Whether any member reads this topic. Only consumers say what they read; `None` if that is not known.
+    /// Whether any member subscribes to `topic`. Returns `None` if the protocol type is not
+    /// `consumer` or the subscriptions cannot be decoded.
     pub fn is_subscribed(&self, topic: &str) -> Option<bool> {
         if self.protocol_type.as_deref() != Some("consumer") {
             return None;

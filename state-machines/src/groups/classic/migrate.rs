@@ -1,4 +1,4 @@
-//! A group with its members on its way to KIP-848, and back.
+//! Converts a classic group and its members to and from a consumer group (KIP-848).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use protocol::ErrorCode;
 use super::member::Protocol;
 use super::{Action, Classic, Joined, Member, Now, Rules, State, Synced, Writing};
 
-/// A group that changes its protocol.
+/// The state carried over when a group migrates between the classic and the consumer protocol.
 #[derive(Debug)]
 pub struct Moving {
     pub generation: i32,
-    /// Writes are numbered on: some of the old group may be under way.
+    /// Write IDs continue from here, because writes of the old group may still be in progress.
     pub next_write: u64,
     pub members: Vec<MovingMember>,
 }
 
-/// One of its members, which speaks the classic protocol.
+/// A member of a migrating group. It uses the classic protocol.
 #[derive(Debug)]
 pub struct MovingMember {
     pub id: Rc<str>,
@@ -27,14 +27,15 @@ pub struct MovingMember {
     pub client_host: Rc<str>,
     pub session_timeout: Duration,
     pub rebalance_timeout: Duration,
-    /// The one that counts first.
+    /// The supported protocols, with the group's selected protocol first.
     pub protocols: Vec<Protocol>,
-    /// What it was last given; empty if it never was.
+    /// The member's last assignment; empty if it never had one.
     pub share: Bytes,
 }
 
 impl Classic {
-    /// What a KIP-848 group takes over; `None` if this is no group of consumers.
+    /// Returns the state for an upgrade to a consumer group (KIP-848), or `None` if the protocol
+    /// type is not `consumer`.
     pub fn moving(&self) -> Option<Moving> {
         if self.protocol_type.as_deref() != Some("consumer") {
             return None;
@@ -64,7 +65,8 @@ impl Classic {
         })
     }
 
-    /// Another group takes this one's place: whoever waits is to join that.
+    /// Fails all pending requests with `RebalanceInProgress`, so that the members join the group
+    /// that replaces this one.
     pub fn dissolve(&mut self, out: &mut Vec<Action>) {
         let code = ErrorCode::RebalanceInProgress;
         for (id, member) in &mut self.members {
@@ -82,7 +84,8 @@ impl Classic {
         }
     }
 
-    /// The group that one of KIP-848 becomes; its record is to be written under the number that is given.
+    /// Builds the classic group that a consumer group (KIP-848) downgrades to. Also returns the
+    /// write ID and the value of the record that the caller must write.
     pub fn of_moving(rules: Rc<Rules>, moving: Moving, now: Now) -> (Self, u64, Vec<u8>) {
         let mut group = Self::new(rules, now);
         group.protocol_type = Some(Rc::from("consumer"));
@@ -117,11 +120,11 @@ impl Classic {
         group.write(None, Writing::Nothing, &mut out);
         match out.pop() {
             Some(Action::Write(write, value)) => (group, write, value),
-            _ => unreachable!("a write was asked for just now"),
+            _ => unreachable!("`write` has just pushed a write action"),
         }
     }
 
-    /// The members shall share out among themselves from now on.
+    /// Starts a rebalance, so that the members compute their own assignment after a downgrade.
     pub fn call_together(&mut self, now: Now, out: &mut Vec<Action>) {
         self.rebalance(now, out);
     }

@@ -1,4 +1,4 @@
-//! A group as a record of `__consumer_offsets`, and back.
+//! Encodes a classic group as a `__consumer_offsets` record, and restores it from one.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,7 +10,8 @@ use protocol::kafka::group_log::{GroupMetadataValue, GroupValue, MemberMetadata}
 use super::{Action, Classic, Member, Now, Rules, State, Writing};
 
 impl Classic {
-    /// Asks for the group to be written as it is, the members' shares being `shares` if given.
+    /// Emits a write of the group's current state. `assignments`, if given, overrides the members'
+    /// assignments.
     pub(super) fn write(
         &mut self,
         shares: Option<&BTreeMap<Rc<str>, Bytes>>,
@@ -68,7 +69,7 @@ impl Classic {
         bytes
     }
 
-    /// The group that a record tells of. Its members have a whole session to be heard from again.
+    /// Restores a group from its record. Every member starts with a full session timeout.
     pub fn restore(rules: Rc<Rules>, value: &GroupMetadataValue<'_>, now: Now) -> Self {
         let mut group = Self::new(rules, now);
         group.protocol_type =
@@ -93,7 +94,7 @@ impl Classic {
                 client_id: Rc::from(member.client_id),
                 client_host: Rc::from(member.client_host),
                 session_timeout,
-                // Before version 1 of the record the session's length counted.
+                // Records before version 1 have no rebalance timeout; the session timeout applies.
                 rebalance_timeout: match member.rebalance_timeout {
                     ..=0 => session_timeout,
                     millis => duration(millis),

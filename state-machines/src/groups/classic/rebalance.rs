@@ -1,4 +1,4 @@
-//! Rebalancing: members are called to join anew, and the next generation begins.
+//! Rebalancing: waits for the members to rejoin, then starts the next generation.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,12 +8,13 @@ use protocol::ErrorCode;
 use super::{Action, Classic, Joined, Member, Now, State, Writing, first};
 
 impl Classic {
-    /// Something has changed: begins a rebalance, or sees whether the one under way is complete.
+    /// Starts a rebalance, or completes the current one if all members have joined.
     pub(super) fn rebalance(&mut self, now: Now, out: &mut Vec<Action>) {
         match self.state {
             State::PreparingRebalance => self.complete_join_if_all_are_here(now, out),
             State::Empty => {
-                // Others are likely to come soon: waiting for them saves rebalances.
+                // More members are likely to join soon; waiting for them avoids repeated
+                // rebalances.
                 self.is_initial = true;
                 self.newcomer = false;
                 let delay = self.rules.initial_delay;
@@ -35,7 +36,7 @@ impl Classic {
         }
     }
 
-    /// The time for joining is up.
+    /// Handles the join deadline: extends the initial delay or completes the join phase.
     pub(super) fn join_time_is_up(&mut self, now: Now, out: &mut Vec<Action>) {
         if self.is_initial && self.newcomer && !self.join_more.is_zero() {
             self.newcomer = false;
@@ -55,18 +56,19 @@ impl Classic {
         }
     }
 
-    /// Begins the next generation with those who have joined.
+    /// Starts the next generation with the members that have joined.
     fn complete_join(&mut self, now: Now, out: &mut Vec<Action>) {
         self.join_until = None;
         let absent = self.members.iter().filter(|(_, member)| {
-            // A static member may be away as long as its session lasts.
+            // A static member that has not rejoined stays in the group until its session expires.
             member.joining.is_none() && member.instance_id.is_none()
         });
         for id in absent.map(first).collect::<Vec<_>>() {
             self.remove(&id, ErrorCode::UnknownMemberId, out);
         }
         if !self.members.is_empty() && !self.elect() {
-            // Only static members that are away: one more round, until their sessions end.
+            // Only absent static members remain. Keep waiting until they rejoin or their sessions
+            // expire.
             self.join_within(now, self.rebalance_timeout());
             return;
         }
@@ -97,7 +99,8 @@ impl Classic {
         self.wake_by(until);
     }
 
-    /// Keeps the leader if it has joined, else takes the first who has.
+    /// Keeps the leader if it has rejoined, otherwise picks the first member that has. Returns
+    /// `false` if no member has rejoined.
     fn elect(&mut self) -> bool {
         let joined = |member: &Member| member.joining.is_some();
         let leader = self.leader.as_ref().and_then(|id| self.members.get(id));
@@ -112,7 +115,8 @@ impl Classic {
         false
     }
 
-    /// The protocol that all members know and most like best; among equals the one the leader likes best.
+    /// Selects, among the protocols that all members support, the one most members prefer. The
+    /// leader's preference breaks ties.
     pub(super) fn choose_protocol(&self) -> Option<Rc<str>> {
         let candidate = |name: &str| self.members.values().all(|member| member.knows(name));
         let favourite = |member: &Member| {
@@ -132,10 +136,11 @@ impl Classic {
         best.map(|(_, name)| name)
     }
 
-    /// A member was silent for too long.
+    /// Handles a member whose session deadline has passed.
     pub(super) fn member_is_late(&mut self, now: Now, id: &str, out: &mut Vec<Action>) {
         let Some(member) = self.members.get(id) else { return };
-        // Who waits for us is not silent; but a newcomer that waits so long has gone.
+        // A member with a pending request is still alive, but a new member that has waited this
+        // long is removed.
         if !member.is_new && (member.joining.is_some() || member.syncing.is_some()) {
             self.renew(now, id);
             return;
@@ -144,7 +149,7 @@ impl Classic {
         self.somebody_is_gone(now, out);
     }
 
-    /// After members were removed.
+    /// Starts or continues a rebalance after members were removed.
     pub(super) fn somebody_is_gone(&mut self, now: Now, out: &mut Vec<Action>) {
         match self.state {
             State::Empty => {}
@@ -153,7 +158,7 @@ impl Classic {
         }
     }
 
-    /// Takes a member, or an id that was given out, away. Who waits in its name is told `code`.
+    /// Removes a member or a pending member ID. The member's pending requests fail with `code`.
     pub(super) fn remove(&mut self, id: &str, code: ErrorCode, out: &mut Vec<Action>) {
         self.pending.remove(id);
         let Some(member) = self.members.remove(id) else { return };
@@ -179,7 +184,7 @@ impl Classic {
         self.wake_by(until);
     }
 
-    /// The longest that any member wants to be waited for.
+    /// Returns the largest rebalance timeout of any member.
     pub(super) fn rebalance_timeout(&self) -> Duration {
         self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Syncing: the leader brings everybody's share, and each member fetches its own.
+//! SyncGroup handling: the leader sends the assignments, and each member fetches its own.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,7 +8,8 @@ use protocol::ErrorCode;
 
 use super::{Action, Asker, Claim, Classic, Now, State, Writing, first};
 
-/// A member that wants its share; the leader brings everybody's.
+/// A SyncGroup request, as input to the state machine. Only the leader's request carries
+/// assignments.
 #[derive(Debug, Clone)]
 pub struct Sync {
     pub member_id: Rc<str>,
@@ -19,7 +20,7 @@ pub struct Sync {
     pub shares: Vec<(Rc<str>, Bytes)>,
 }
 
-/// What a member is told about its share.
+/// The content of a SyncGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synced {
     pub code: ErrorCode,
@@ -29,14 +30,14 @@ pub struct Synced {
 }
 
 impl Synced {
-    /// There is none.
+    /// Creates an error response.
     pub fn refused(code: ErrorCode) -> Self {
         Self { code, protocol_type: None, protocol: None, share: Bytes::new() }
     }
 }
 
 impl Classic {
-    /// A member wants its share.
+    /// Handles a SyncGroup request.
     pub fn sync(&mut self, now: Now, asker: Asker, sync: Sync, out: &mut Vec<Action>) {
         if let Err(code) = self.check_sync(&sync) {
             out.push(Action::Synced(asker, Synced::refused(code)));
@@ -54,7 +55,7 @@ impl Classic {
                 self.has_synced(now, &id);
                 let member = self.members.get_mut(&id);
                 if let Some(before) = member.and_then(|member| member.syncing.replace(asker)) {
-                    // Its client has given that one up.
+                    // The client has abandoned its earlier request.
                     let refused = Synced::refused(ErrorCode::RebalanceInProgress);
                     out.push(Action::Synced(before, refused));
                 }
@@ -96,14 +97,15 @@ impl Classic {
         }
     }
 
-    /// The leader's word counts once it is on disk.
+    /// Writes the leader's assignments. They take effect once the write is committed.
     fn share_out(&mut self, brought: Vec<(Rc<str>, Bytes)>, out: &mut Vec<Action>) {
         let ours = self.generation;
         let under_way = self.writes.values().any(
             |writing| matches!(writing, Writing::Shares { generation, .. } if *generation == ours),
         );
         if under_way {
-            // It asks again. A second word would be on disk beside the first, and a restart would believe it.
+            // The leader is retrying. A second record would override the first after a restart,
+            // although members received the first.
             return;
         }
         let mut shares: BTreeMap<Rc<str>, Bytes> =
@@ -126,7 +128,7 @@ impl Classic {
         out: &mut Vec<Action>,
     ) {
         if self.state != State::CompletingRebalance || generation != self.generation {
-            // A rebalance has begun since; it has answered everybody.
+            // A rebalance has started since, and has already failed the pending requests.
             return;
         }
         if let Err(code) = outcome {
@@ -156,14 +158,14 @@ impl Classic {
 
     pub(super) fn refuse_syncs(&mut self, code: ErrorCode, out: &mut Vec<Action>) {
         for member in self.members.values_mut() {
-            // What it was given before it may hold until it has another share.
+            // The member keeps its previous assignment until it receives a new one.
             if let Some(asker) = member.syncing.take() {
                 out.push(Action::Synced(asker, Synced::refused(code)));
             }
         }
     }
 
-    /// Members that never fetched their shares hold the others up no longer.
+    /// Removes the members that sent no SyncGroup in time, and starts a rebalance.
     pub(super) fn sync_time_is_up(&mut self, now: Now, out: &mut Vec<Action>) {
         self.sync_until = None;
         if !matches!(self.state, State::CompletingRebalance | State::Stable) {

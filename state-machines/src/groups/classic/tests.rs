@@ -1,6 +1,8 @@
-//! Scenarios in text: a line that begins with `>` is a command, what follows is all that came of it.
+//! Scenario tests for classic groups. In a scenario file, a line starting with `>` is a command,
+//! and the following lines are its expected output.
 //!
-//! A scenario that went otherwise is shown whole, so that it can be kept if it is right.
+//! On a mismatch the whole actual output is printed, so that it can be copied into the file if it
+//! is correct.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,7 +19,7 @@ use crate::scenario::scenarios;
 
 mod random;
 
-/// A group under test, its clock, and names for those who wait.
+/// The group under test, its clock, and the client name of each pending request.
 struct Stage {
     group: Classic,
     at: Duration,
@@ -43,7 +45,7 @@ impl Stage {
     }
 
     fn now(&self) -> Now {
-        let millis = i64::try_from(self.at.as_millis()).expect("a short story");
+        let millis = i64::try_from(self.at.as_millis()).expect("scenario time fits in an i64");
         Now { at: Nanos::ZERO + self.at, wall_ms: millis }
     }
 
@@ -175,7 +177,7 @@ impl Stage {
         self.say(&format!("{state} {generation} [{}]{pending}", members.join(", ")));
     }
 
-    /// Lets time pass, waking the machine whenever it wants to be.
+    /// Advances the clock, calling `tick` at each deadline.
     fn wait(&mut self, time: Duration) {
         let until = self.at + time;
         loop {
@@ -206,7 +208,7 @@ impl Stage {
                         .map(|(id, _, data)| format!("{id}:{}", String::from_utf8_lossy(data)))
                         .collect();
                     let who = self.askers.remove(&asker);
-                    let who = who.unwrap_or_else(|| "ANSWERED TWICE".to_owned());
+                    let who = who.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
                     if told.code.is_error() {
                         format!("{who} joined: {:?} id={}", told.code, told.member_id)
                     } else {
@@ -217,13 +219,13 @@ impl Stage {
                             told.leader,
                             told.protocol.unwrap_or_default(),
                             members.join(", "),
-                            if told.skip_assignment { " nothing to share out" } else { "" }
+                            if told.skip_assignment { " skip assignment" } else { "" }
                         )
                     }
                 }
                 Action::Synced(asker, told) => {
                     let who = self.askers.remove(&asker);
-                    let who = who.unwrap_or_else(|| "ANSWERED TWICE".to_owned());
+                    let who = who.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
                     if told.code.is_error() {
                         format!("{who} synced: {:?}", told.code)
                     } else {
@@ -252,7 +254,7 @@ impl Stage {
     }
 
     fn say(&mut self, line: &str) {
-        writeln!(self.out, "{line}").expect("text can be appended to");
+        writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 

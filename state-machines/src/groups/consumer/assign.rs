@@ -1,4 +1,5 @@
-//! The assignors: who shall hold which partitions. Pure functions of who reads what and who held what before.
+//! Server-side assignors: pure functions from subscriptions and the previous assignment to a new
+//! target assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,20 +7,22 @@ use protocol::{PartitionIndex, TopicId, TopicPartition};
 
 use super::Partitions;
 
-/// How often the whole of an uneven group is gone through; each time moves partitions nearer to balance.
+/// Maximum number of balancing passes over the group. Each pass makes the assignment more even.
 const ROUNDS_MAX: usize = 16;
 
-/// A way of sharing partitions out.
+/// A server-side partition assignment strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// Everybody the same number, as far as subscriptions allow, and as few changes as that needs.
+    /// Balances partition counts as far as subscriptions allow, moving as few partitions as
+    /// possible.
     Uniform,
-    /// Of each topic everybody a stretch, so that topics with as many partitions are shared out alike.
+    /// Gives each member a contiguous range of each topic, so that topics with equal partition
+    /// counts are co-partitioned.
     Range,
 }
 
 impl Assignor {
-    /// The assignor of this name.
+    /// Returns the assignor with this name, if there is one.
     pub fn new(name: &str) -> Option<Self> {
         match name {
             "uniform" => Some(Self::Uniform),
@@ -28,7 +31,7 @@ impl Assignor {
         }
     }
 
-    /// Its name.
+    /// The topic name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -37,17 +40,18 @@ impl Assignor {
     }
 }
 
-/// A member, as far as the assignors need to know it.
+/// The assignor's view of a member.
 pub(super) struct Subscriber<'a> {
-    /// Its place in the order of members: its static name or else its id.
+    /// The member's sort key: its instance ID if it is static, otherwise its member ID.
     pub(super) order: &'a str,
-    /// The topics it reads, in order, all of which exist.
+    /// The subscribed topics, sorted. All of them exist.
     pub(super) topics: Vec<TopicId>,
-    /// What it was to hold so far.
+    /// The member's previous target assignment.
     pub(super) holds: &'a Partitions,
 }
 
-/// What each member shall hold, in the order of `requests`. `counts` has the partitions of every topic that is read.
+/// Computes the target assignment of each member, in the order of `subscribers`. `counts` has the
+/// partition count of every subscribed topic.
 pub(super) fn assign(
     assignor: Assignor,
     subscribers: &[Subscriber<'_>],
@@ -65,7 +69,7 @@ fn partitions(topic: TopicId, count: u32) -> impl Iterator<Item = TopicPartition
         .map(move |index| TopicPartition { topic, index })
 }
 
-/// The members that read each topic.
+/// Returns the indexes of the members that subscribe to each topic.
 fn readers(subscribers: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
     let mut readers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (member, subscriber) in subscribers.iter().enumerate() {
@@ -91,7 +95,7 @@ fn range(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec
     shares
 }
 
-/// Members whose work is being evened out, by how much they have.
+/// The members being balanced, ordered by their number of partitions.
 struct Load {
     by_size: BTreeSet<(usize, usize)>,
 }
@@ -112,7 +116,8 @@ impl Load {
 }
 
 fn uniform(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
-    // Topics with the same readers are shared out together; those with the fewest readers first.
+    // Topics with the same subscribers are assigned together, starting with the topics that have
+    // the fewest subscribers.
     let mut circles: BTreeMap<(usize, Vec<usize>), Vec<TopicId>> = BTreeMap::new();
     for (topic, members) in readers(subscribers) {
         circles.entry((members.len(), members)).or_default().push(topic);
@@ -142,7 +147,8 @@ fn uniform(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> V
     shares
 }
 
-/// What every member may keep: it still reads it, it still exists, and nobody before it keeps it.
+/// Returns the partitions that each member can keep: those that still exist, that it still
+/// subscribes to, and that no earlier member keeps.
 fn keep(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
     let mut taken = BTreeSet::new();
     let exists = |partition: &TopicPartition| {
@@ -162,7 +168,8 @@ fn keep(subscribers: &[Subscriber<'_>], counts: &BTreeMap<TopicId, u32>) -> Vec<
         .collect()
 }
 
-/// Moves partitions of these topics from those of their readers who have most to those who have least.
+/// Moves partitions of `topics` from the most loaded subscribers to the least loaded. Returns
+/// whether any partition moved.
 fn even_out(members: &[usize], topics: &[TopicId], shares: &mut [Partitions]) -> bool {
     let mut load = Load::new(members, shares);
     let mut givers = load.by_size.clone();
@@ -175,7 +182,7 @@ fn even_out(members: &[usize], topics: &[TopicId], shares: &mut [Partitions]) ->
         givers.remove(&(size, giver));
         let of_topics =
             |partition: &&TopicPartition| topics.binary_search(&partition.topic).is_ok();
-        // Who has none of these topics can give none.
+        // A member with no partitions of these topics has nothing to give.
         let Some(partition) = shares[giver].iter().rfind(of_topics).copied() else { continue };
         shares[giver].remove(&partition);
         shares[taker].insert(partition);
@@ -200,7 +207,7 @@ mod tests {
         TopicId::new([number; 16])
     }
 
-    /// A group whose members `a`, `b`, ... read these topics; gives how many partitions each has and how many moved.
+    /// A test group: the members' subscriptions and assignments, and the topics' partition counts.
     struct Group {
         names: Vec<String>,
         read: Vec<Vec<TopicId>>,
@@ -232,7 +239,7 @@ mod tests {
             self.holds.remove(member);
         }
 
-        /// How many partitions changed hands among those that stay.
+        /// Runs the assignor and returns how many partitions the remaining members lost.
         fn assign(&mut self, assignor: Assignor) -> usize {
             let subscribers: Vec<Subscriber<'_>> = self
                 .names
@@ -248,9 +255,9 @@ mod tests {
             let shares = assign(assignor, &subscribers, &self.counts);
             let all: Vec<TopicPartition> = shares.iter().flatten().copied().collect();
             let distinct: BTreeSet<_> = all.iter().copied().collect();
-            assert_eq!(all.len(), distinct.len(), "a partition was given twice");
+            assert_eq!(all.len(), distinct.len(), "a partition was assigned twice");
             for (share, read) in shares.iter().zip(&self.read) {
-                assert!(share.iter().all(|one| read.contains(&one.topic)), "nobody asked for it");
+                assert!(share.iter().all(|one| read.contains(&one.topic)), "not subscribed");
             }
             let wanted: u32 = self
                 .counts
@@ -258,7 +265,7 @@ mod tests {
                 .filter(|(topic, _)| self.read.iter().any(|read| read.contains(topic)))
                 .map(|(_, count)| *count)
                 .sum();
-            assert_eq!(all.len(), wanted as usize, "a partition was left over");
+            assert_eq!(all.len(), wanted as usize, "a partition was not assigned");
             let lost =
                 self.holds.iter().zip(&shares).map(|(old, new)| old.difference(new).count()).sum();
             self.holds = shares;
@@ -282,7 +289,8 @@ mod tests {
         group.join(&[1, 2]);
         assert_eq!(group.assign(Assignor::Uniform), 2);
         assert_eq!(group.sizes(), [3, 3, 2, 2, 2]);
-        // What a member leaves goes to those who have least, and nobody loses anything.
+        // A departed member's partitions go to the least loaded members, and no other partition
+        // moves.
         group.leave(2);
         assert_eq!(group.assign(Assignor::Uniform), 0);
         assert_eq!(group.sizes(), [3, 3, 3, 3]);
@@ -305,11 +313,11 @@ mod tests {
 
     #[test]
     fn uniform_balances_members_that_read_different_topics() {
-        // Only the second can take of 2, so the first takes more of 1.
+        // Only the second member subscribes to topic 2, so the first gets more of topic 1.
         let mut group = Group::new(&[(1, 6), (2, 2)], &[&[1], &[1, 2]]);
         group.assign(Assignor::Uniform);
         assert_eq!(group.sizes(), [4, 4]);
-        // One that reads nothing that exists gets nothing.
+        // A member that subscribes to no existing topic gets no partitions.
         group.join(&[]);
         assert_eq!(group.assign(Assignor::Uniform), 0);
         assert_eq!(group.sizes(), [4, 4, 0]);
@@ -352,14 +360,14 @@ mod tests {
             let before: usize = group.sizes().iter().sum();
             let moved = group.assign(Assignor::Uniform);
             assert!(even(&group), "{:?}", group.sizes());
-            // The newcomer's share is all that moves.
+            // Only the partitions that the new member receives are moved.
             assert!(moved <= before / (members + 1), "{moved} of {before} moved");
-            // Now everybody reads something else.
+            // Now give the members different subscriptions.
             for (number, read) in group.read.iter_mut().enumerate() {
                 read.retain(|one| (seed >> ((number * 5 + usize::from(one.get()[0])) % 64)) & 1 == 0);
             }
             group.assign(Assignor::Uniform);
-            assert_eq!(group.assign(Assignor::Uniform), 0, "it does not come to rest");
+            assert_eq!(group.assign(Assignor::Uniform), 0, "the assignment is not stable");
             group.assign(Assignor::Range);
         }
     }

@@ -1,8 +1,9 @@
-//! Members of the classic protocol in a KIP-848 group: they join, fetch what they may read, and send heartbeats.
+//! Classic-protocol members of a consumer group (KIP-848): JoinGroup, SyncGroup and Heartbeat
+//! handling.
 //!
-//! The group works out what they shall hold, as for everybody else. There is no leader: each of them is answered as a
-//! follower, at once, and goes through as many joins of its own as it takes to give up and to get what it shall.
-//! Nobody else has to join for that.
+//! The group coordinator computes their assignment like any other member's. There is no group
+//! leader: each classic member gets an immediate follower response, and rejoins as often as it
+//! needs to revoke and receive partitions. Other members do not have to rejoin.
 
 use std::rc::Rc;
 
@@ -16,11 +17,11 @@ use super::super::classic::{Claim, Join, Protocol, Sync};
 use super::member::{Classic, Member, MemberState};
 use super::{Action, Asker, Consumer, Joined, Now, Partitions, Reply, Synced, Topics, by_topic};
 
-/// The kind of group whose members' data is understood here.
+/// The only protocol type whose subscriptions and assignments the broker can decode.
 pub(super) const CONSUMER: &str = "consumer";
 
 impl Consumer {
-    /// A client wants to be a member, or is told to join again.
+    /// Handles a JoinGroup request from a new or rejoining classic member.
     pub fn join(
         &mut self,
         now: Now,
@@ -38,7 +39,8 @@ impl Consumer {
         self.flush(out);
     }
 
-    /// Or why not, and the id that the client shall have.
+    /// Processes a JoinGroup request. On failure, returns the error code and the member ID for the
+    /// response.
     fn take_in(
         &mut self,
         now: Now,
@@ -46,7 +48,7 @@ impl Consumer {
         topics: &dyn Topics,
     ) -> Result<Joined, (ErrorCode, Rc<str>)> {
         let refused = |code| (code, Rc::clone(&join.member_id));
-        // Everything that can be refused is looked at before anything changes.
+        // Validate everything before changing any state.
         if !self.understands(&join) {
             return Err(refused(ErrorCode::InconsistentGroupProtocol));
         }
@@ -61,7 +63,7 @@ impl Consumer {
         }
         let is_known = self.members.contains_key(&join.member_id);
         if !is_new && !is_known && !told.owned_partitions.is_empty() {
-            // It was given up meanwhile, and what it thinks it holds may be another's.
+            // The member was removed in the meantime, and its partitions may have been reassigned.
             return Err(refused(ErrorCode::UnknownMemberId));
         }
         let id = self.find_or_admit(&join).map_err(refused)?;
@@ -91,7 +93,8 @@ impl Consumer {
         })
     }
 
-    /// Whether it is a consumer, and knows a protocol that all members of its kind know.
+    /// Whether the request has the protocol type `consumer` and a protocol that all other classic
+    /// members support.
     fn understands(&self, join: &Join) -> bool {
         let mut others = self
             .members
@@ -104,7 +107,7 @@ impl Consumer {
             })
     }
 
-    /// Finds the member that a join comes from; one that is not known is taken in.
+    /// Returns the ID of the member that sent a JoinGroup request, adding the member if it is new.
     fn find_or_admit(&mut self, join: &Join) -> Result<Rc<str>, ErrorCode> {
         let is_new = join.member_id.is_empty();
         let id = if is_new { &join.new_id } else { &join.member_id };
@@ -125,7 +128,7 @@ impl Consumer {
         }
     }
 
-    /// Notes what a member tells of itself; whether it reads other topics now.
+    /// Updates a classic member's metadata. Returns whether its subscription changed.
     fn describe_classic(
         &mut self,
         id: &Rc<str>,
@@ -170,7 +173,7 @@ impl Consumer {
         subscribed
     }
 
-    /// A member wants to know what it may read.
+    /// Handles a SyncGroup request from a classic member.
     pub fn sync(
         &mut self,
         now: Now,
@@ -180,7 +183,7 @@ impl Consumer {
         out: &mut Vec<Action>,
     ) {
         match self.give_share(now, sync, topics) {
-            // It waits with those whose changes it rests on.
+            // Delay the response until the changes it depends on are committed.
             Ok(synced) => self.waiting.push((asker, Reply::Synced(synced))),
             Err(code) => out.push(Action::Tell(asker, Reply::Synced(Synced::refused(code)))),
         }
@@ -202,7 +205,7 @@ impl Consumer {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        // One that has to give something up must hear of that first.
+        // A member that must revoke partitions needs its reduced assignment before it can rejoin.
         if self.epoch > member.epoch && member.state != MemberState::Revoking {
             let time = member.rebalance_timeout;
             self.act_within(now, &id, Some(time));
@@ -220,7 +223,8 @@ impl Consumer {
         })
     }
 
-    /// A member of the classic protocol says that it lives.
+    /// Handles a Heartbeat request from a classic member. Returns `RebalanceInProgress` if the
+    /// member must rejoin.
     pub fn classic_heartbeat(&mut self, now: Now, claim: Claim<'_>, generation: i32) -> ErrorCode {
         let (id, member) = match self.classic_member(claim, generation) {
             Ok(found) => found,
@@ -244,7 +248,7 @@ impl Consumer {
         }
     }
 
-    /// Whether somebody still holds what this member shall.
+    /// Whether another member still owns a partition of this member's target assignment.
     fn waits_for_others(&self, id: &Rc<str>, member: &Member) -> bool {
         let mut missing = member.target.difference(&member.assigned);
         missing.any(|one| self.owners.get(one).is_some_and(|owner| owner != id))
@@ -273,7 +277,7 @@ impl Consumer {
         Ok((Rc::clone(id), member))
     }
 
-    /// What a member was told to do must be done by then; `None` if it has been.
+    /// Sets the timeout for the member's next JoinGroup or SyncGroup request; `None` clears it.
     fn act_within(&mut self, now: Now, id: &str, time: Option<std::time::Duration>) {
         let Some(member) = self.members.get_mut(id) else { return };
         let Some(classic) = &mut member.classic else { return };
@@ -292,13 +296,13 @@ impl Consumer {
     }
 }
 
-/// The protocol in which a member is answered.
+/// Returns the member's preferred protocol, which its responses use.
 fn favourite(member: &Member) -> Option<&str> {
     let first: Option<&Protocol> = member.classic.as_ref()?.protocols.first();
     first.map(|(name, _)| name.as_ref())
 }
 
-/// The topics of a subscription, in order.
+/// Returns the topic names of a subscription, sorted and deduplicated.
 pub(super) fn names_of(told: &ConsumerProtocolSubscription<'_>) -> Vec<Rc<str>> {
     let mut names: Vec<Rc<str>> = told.topics.iter().map(|name| Rc::from(*name)).collect();
     names.sort_unstable();
@@ -306,7 +310,7 @@ pub(super) fn names_of(told: &ConsumerProtocolSubscription<'_>) -> Vec<Rc<str>> 
     names
 }
 
-/// The partitions, as far as there are such topics and partitions.
+/// Resolves topic names to topic IDs, dropping topics and partitions that do not exist.
 pub(super) fn by_name(named: &[ConsumerProtocolPartitions<'_>], topics: &dyn Topics) -> Partitions {
     let existing = named.iter().filter_map(|one| {
         let (topic, count) = topics.find(one.topic)?;
@@ -317,7 +321,7 @@ pub(super) fn by_name(named: &[ConsumerProtocolPartitions<'_>], topics: &dyn Top
     existing.flatten().collect()
 }
 
-/// What a member may read, in the form that its leader would have sent.
+/// Encodes the member's assignment as a classic group leader would.
 pub(super) fn share_of(member: &Member, topics: &dyn Topics) -> Bytes {
     let assigned: Vec<(Rc<str>, Vec<i32>)> = by_topic(&member.assigned)
         .filter_map(|(id, partitions)| Some((topics.name(id)?, partitions)))
@@ -332,7 +336,7 @@ pub(super) fn share_of(member: &Member, topics: &dyn Topics) -> Bytes {
     };
     let version = member.classic.as_ref().map_or(0, |classic| classic.version);
     let mut bytes = Vec::new();
-    share.write(version, &mut bytes).expect("topics' names and counts fit");
+    share.write(version, &mut bytes).expect("topic names and partition counts fit the encoding");
     Bytes::from(bytes)
 }
 
@@ -343,7 +347,7 @@ mod tests {
     use super::super::partitions;
     use super::*;
 
-    /// One topic of two partitions.
+    /// Metadata with a single topic of two partitions.
     struct Two;
 
     const ID: TopicId = TopicId::new([1; 16]);

@@ -1,11 +1,11 @@
-//! A group as administrators see it.
+//! Builds the description of a consumer group for ConsumerGroupDescribe.
 
 use std::rc::Rc;
 
 use super::member::Member;
 use super::{Assignor, Consumer, Partitions, State};
 
-/// A group.
+/// A consumer group as reported by ConsumerGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub state: &'static str,
@@ -15,7 +15,7 @@ pub struct Described {
     pub members: Vec<DescribedMember>,
 }
 
-/// One of its members.
+/// A member as reported by ConsumerGroupDescribe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
     pub id: String,
@@ -28,12 +28,12 @@ pub struct DescribedMember {
     pub expression: Option<String>,
     pub assigned: Partitions,
     pub target: Partitions,
-    /// It speaks the classic protocol.
+    /// The member uses the classic protocol.
     pub is_classic: bool,
 }
 
 impl Consumer {
-    /// The group and its members.
+    /// Describes the group and its members.
     pub fn describe(&self) -> Described {
         let text = |text: &Option<Rc<str>>| text.as_deref().map(str::to_owned);
         let member = |(id, member): (&Rc<str>, &Member)| DescribedMember {
@@ -63,7 +63,7 @@ impl Consumer {
 }
 
 impl Assignor {
-    /// The assignors that a list names.
+    /// Parses a comma-separated list of assignor names, ignoring unknown names.
     pub fn list(names: &str) -> Vec<Self> {
         names.split(',').filter_map(|name| Self::new(name.trim())).collect()
     }

@@ -1,4 +1,4 @@
-//! The heartbeat, by which members join, stay, tell what has changed, and go.
+//! ConsumerGroupHeartbeat handling: members join, renew their session, report changes and leave.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,11 +8,13 @@ use protocol::ErrorCode;
 use super::member::{AWAY, LEAVE, Member, MemberState};
 use super::{Action, Asker, Consumer, Now, Partitions, Refusal, Reply, Told, Topics};
 
-/// A heartbeat. What is `None` has not changed.
+/// A ConsumerGroupHeartbeat request, as input to the state machine. Fields that are `None` are
+/// unchanged.
 #[derive(Debug, Clone)]
 pub struct Beat {
     pub member_id: Rc<str>,
-    /// 0 to join, [`LEAVE`] or [`AWAY`] to go, else the member's epoch.
+    /// 0 to join, [`LEAVE_GROUP_EPOCH`] or [`LEAVE_GROUP_STATIC_EPOCH`] to leave, otherwise the
+    /// member epoch.
     pub epoch: i32,
     pub instance_id: Option<Rc<str>>,
     pub rack_id: Option<Rc<str>>,
@@ -20,12 +22,12 @@ pub struct Beat {
     pub client_host: Rc<str>,
     pub rebalance_timeout: Option<Duration>,
     pub names: Option<Vec<Rc<str>>>,
-    /// Empty if there is none any more.
+    /// An empty string removes the regular expression subscription.
     pub expression: Option<Rc<str>>,
     pub assignor: Option<Rc<str>>,
-    /// What the member holds.
+    /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,
-    /// What counts for this group.
+    /// The session timeout of this group, including any group-level override.
     pub session: Duration,
     pub interval: Duration,
 }
@@ -35,7 +37,7 @@ impl Beat {
         self.epoch == 0
     }
 
-    /// It tells everything, so it wants to be told everything.
+    /// Whether this is a full request, whose response must include the assignment.
     fn is_full(&self) -> bool {
         self.rebalance_timeout.is_some()
             && (self.names.is_some() || self.expression.is_some())
@@ -44,7 +46,7 @@ impl Beat {
 }
 
 impl Consumer {
-    /// A member joins, lives or goes.
+    /// Handles a ConsumerGroupHeartbeat request.
     pub fn heartbeat(
         &mut self,
         now: Now,
@@ -67,7 +69,7 @@ impl Consumer {
     }
 
     fn join_or_stay(&mut self, now: Now, beat: Beat, topics: &dyn Topics) -> Result<Told, Refusal> {
-        // Everything that can be refused is looked at before anything changes.
+        // Validate everything before changing any state.
         let found = self.find_new(&beat, topics)?;
         let id = self.claim(&beat)?;
         if let (Some(expression), Some(found)) = (&beat.expression, found) {
@@ -84,7 +86,7 @@ impl Consumer {
         if self.epoch > self.target_epoch {
             self.assign(topics);
         }
-        // After a lost answer it is told again what that one said.
+        // A stale epoch means that a response was lost, so send the assignment again.
         let missed = self.members.get(&id).is_some_and(|member| member.epoch != said_epoch);
         let got_other = self.reconcile(&id, owned.as_ref());
         let revokes = self.watch_revocation(now, &id);
@@ -105,7 +107,7 @@ impl Consumer {
         Ok(told)
     }
 
-    /// Finds the member that a heartbeat comes from; one that joins is taken in.
+    /// Returns the ID of the member that sent a heartbeat, adding the member if it is joining.
     fn claim(&mut self, beat: &Beat) -> Result<Rc<str>, Refusal> {
         if let Some(name) = &beat.instance_id {
             match self.statics.get(name).cloned() {
@@ -138,7 +140,7 @@ impl Consumer {
         self.admit(&beat.member_id)
     }
 
-    /// Takes in a member that was not there.
+    /// Adds a new member, unless the group is full.
     pub(super) fn admit(&mut self, id: &Rc<str>) -> Result<Rc<str>, Refusal> {
         if self.members.len() >= self.rules.size_max {
             return Err(Refusal {
@@ -152,10 +154,10 @@ impl Consumer {
         Ok(Rc::clone(id))
     }
 
-    /// A static member is back under a new id, and gets its old place.
+    /// Moves a rejoining static member, with its assignment, to its new member ID.
     pub(super) fn take_over(&mut self, old: &Rc<str>, id: &Rc<str>) -> Result<Rc<str>, Refusal> {
         if self.members.contains_key(id) {
-            // A member's id cannot be taken over as well.
+            // The new ID already belongs to another member.
             return Err(ErrorCode::FencedInstanceId.into());
         }
         let Some(mut member) = self.members.remove(old) else {
@@ -163,7 +165,7 @@ impl Consumer {
         };
         let id = Rc::clone(id);
         (member.epoch, member.previous_epoch) = (0, 0);
-        // Who comes back holds nothing.
+        // A restarted member owns no partitions, so its pending revocations are complete.
         self.free_revoking(&mut member);
         for partition in member.assigned.iter().chain(&member.revoking) {
             self.owners.insert(*partition, Rc::clone(&id));
@@ -179,7 +181,7 @@ impl Consumer {
         Ok(id)
     }
 
-    /// What a member was to give up is given up: it reads nothing now.
+    /// Releases the partitions pending revocation of a member that has stopped consuming.
     fn free_revoking(&mut self, member: &mut Member) {
         for partition in std::mem::take(&mut member.revoking) {
             self.owners.remove(&partition);
@@ -190,10 +192,10 @@ impl Consumer {
         member.revoke_until = None;
     }
 
-    /// Notes what a member tells of itself; whether it reads other topics now.
+    /// Updates a member's metadata from its heartbeat. Returns whether its subscription changed.
     fn update(&mut self, id: &Rc<str>, beat: Beat) -> bool {
         let Some(member) = self.members.get_mut(id) else { return false };
-        // One that joins has changed over, if it spoke the classic protocol.
+        // A classic member that joins with a heartbeat has switched to the consumer protocol.
         let mut changed = member.classic.take().is_some();
         let mut set = |place: &mut Option<Rc<str>>, value: Option<Rc<str>>| {
             if value.is_some() && *place != value {
@@ -243,7 +245,7 @@ impl Consumer {
         subscribed
     }
 
-    /// A member's static name is another now.
+    /// Updates the static member index after a member's instance ID has changed.
     pub(super) fn rename(&mut self, id: &Rc<str>, before: Option<Rc<str>>, now: Option<Rc<str>>) {
         if before == now {
             return;
@@ -269,7 +271,7 @@ impl Consumer {
         };
         let mut member = self.members.remove(&id).ok_or(ErrorCode::UnknownMemberId)?;
         if beat.epoch == AWAY && member.epoch != AWAY {
-            // It reads nothing while it is away.
+            // A static member that has left temporarily consumes nothing.
             self.free_revoking(&mut member);
             member.set_epoch(AWAY);
             self.unwritten.member(&id).current = true;
@@ -288,7 +290,8 @@ impl Consumer {
         })
     }
 
-    /// Members go at an administrator's word, each by its id, its static name or both; gives what is said of each.
+    /// Removes the members listed in a LeaveGroup request, by member ID, instance ID or both.
+    /// Returns an error code for each.
     pub fn send_away<'a>(
         &mut self,
         now: Now,
@@ -316,7 +319,8 @@ impl Consumer {
     }
 }
 
-/// Whether a member knows how far it has come. One that joins anew begins without partitions, so it may be anywhere.
+/// Validates the member epoch of a heartbeat. A joining member owns no partitions, so its stored
+/// epoch is irrelevant.
 fn check_epoch(member: &Member, beat: &Beat) -> Result<(), Refusal> {
     if beat.joins() || beat.epoch == member.epoch {
         return Ok(());
@@ -327,7 +331,7 @@ fn check_epoch(member: &Member, beat: &Beat) -> Result<(), Refusal> {
             "The member epoch is greater than the one known. The member must abandon all its partitions and rejoin.",
         ));
     }
-    // The answer that told of the newer epoch may have been lost.
+    // The response with the new epoch may have been lost.
     let knows_the_one_before = beat.epoch == member.previous_epoch
         && beat.owned.as_ref().is_some_and(|owned| owned.is_subset(&member.assigned));
     if knows_the_one_before {

@@ -1,4 +1,4 @@
-//! One member of a KIP-848 group.
+//! A member of a consumer group (KIP-848).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,69 +10,75 @@ use runtime::Nanos;
 use super::super::classic::Protocol;
 use super::Partitions;
 
-/// The epoch by which a member says that it goes.
+/// The member epoch that a member sends to leave the group.
 pub const LEAVE: i32 = -1;
-/// The epoch by which a static member says that it goes and will be back; and its epoch until then.
+/// The member epoch that a static member sends to leave temporarily. The member keeps this epoch
+/// until it rejoins.
 pub const AWAY: i32 = -2;
 
-/// How far a member is on its way to what it shall hold.
+/// A member's progress towards its target assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It holds all that was free for it.
+    /// The member owns its whole target assignment for its epoch.
     Stable,
-    /// It has been told to give partitions up and has not said yet that it did.
+    /// The member must revoke partitions and has not acknowledged that yet (Kafka:
+    /// `UNREVOKED_PARTITIONS`).
     Revoking,
-    /// It waits for partitions that others hold.
+    /// The member is waiting for other members to release partitions (Kafka:
+    /// `UNRELEASED_PARTITIONS`).
     Waiting,
 }
 
-/// A member.
+/// A member of a consumer group.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) instance_id: Option<Rc<str>>,
     pub(super) rack_id: Option<Rc<str>>,
     pub(super) client_id: Rc<str>,
     pub(super) client_host: Rc<str>,
-    /// How long it may take to give partitions up.
+    /// How long the member may take to revoke partitions.
     pub(super) rebalance_timeout: Duration,
-    /// The topics it reads, in order.
+    /// The names of the subscribed topics, sorted.
     pub(super) names: Vec<Rc<str>>,
     pub(super) expression: Option<Rc<str>>,
     pub(super) assignor: Option<Rc<str>>,
     pub(super) epoch: i32,
-    /// The epoch before: the answer that told of the new one may have been lost.
+    /// The previous member epoch, still accepted because the response with the new epoch may have
+    /// been lost.
     pub(super) previous_epoch: i32,
     pub(super) state: MemberState,
-    /// What it may read.
+    /// The partitions currently assigned to the member.
     pub(super) assigned: Partitions,
-    /// What it must give up.
+    /// The partitions pending revocation.
     pub(super) revoking: Partitions,
-    /// The epoch in which it got each partition that it holds (KIP-1251); none where that is not known.
+    /// The epoch in which each owned partition was assigned (KIP-1251). Partitions with an unknown
+    /// epoch are absent.
     pub(super) held_since: BTreeMap<TopicPartition, i32>,
-    /// What it shall hold.
+    /// The member's target assignment.
     pub(super) target: Partitions,
-    /// If nothing is heard from it until then, it is dead.
+    /// When the member's session expires, unless it sends a heartbeat.
     pub(super) deadline: Nanos,
-    /// If it has not given up until then what it must, it is sent away.
+    /// The member is removed if it has not revoked its partitions by this time.
     pub(super) revoke_until: Option<Nanos>,
-    /// What it brought along if it speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub(super) classic: Option<Classic>,
 }
 
-/// What only members of the classic protocol have.
+/// The additional state of a member that uses the classic protocol.
 #[derive(Debug)]
 pub(super) struct Classic {
     pub(super) session_timeout: Duration,
-    /// The one it likes best first; that is the one it is answered in.
+    /// The supported protocols, in order of preference. Responses use the first.
     pub(super) protocols: Vec<Protocol>,
-    /// The version in which it is told what it may read.
+    /// The consumer protocol version in which the member's assignment is encoded.
     pub(super) version: i16,
-    /// If it has not joined again, or fetched what it may read, until then, it is dead.
+    /// The member is removed if it has not sent the expected JoinGroup or SyncGroup request by this
+    /// time.
     pub(super) act_until: Option<Nanos>,
 }
 
 impl Member {
-    /// One that holds nothing and has told nothing of itself.
+    /// Creates a member with no metadata and no partitions.
     pub(super) fn new() -> Self {
         let nothing: Rc<str> = Rc::from("");
         Self {
@@ -97,22 +103,23 @@ impl Member {
         }
     }
 
-    /// How long it may be silent, if that is not what counts for all.
+    /// Returns a classic member's own session timeout. Other members use the group's.
     pub(super) fn session_timeout(&self) -> Option<Duration> {
         self.classic.as_ref().map(|classic| classic.session_timeout)
     }
 
-    /// By when it must have done what it was told.
+    /// Returns the deadline for a classic member's next JoinGroup or SyncGroup request.
     pub(super) fn act_until(&self) -> Option<Nanos> {
         self.classic.as_ref().and_then(|classic| classic.act_until)
     }
 
-    /// Whether it holds all that it shall.
+    /// Whether the member has fully reconciled to the target assignment of `target_epoch`.
     pub(super) fn has_reached(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
-    /// Notes the present epoch for what it holds since now.
+    /// Records the current epoch for newly assigned partitions, and drops the entries of released
+    /// partitions.
     pub(super) fn note_held(&mut self) {
         let before = std::mem::take(&mut self.held_since);
         let held = self.assigned.iter().chain(&self.revoking);
@@ -120,7 +127,7 @@ impl Member {
         self.held_since = held.map(|one| (*one, since(one))).collect();
     }
 
-    /// Whether it held a partition in an epoch that has passed, and holds it ever since.
+    /// Whether the member has owned `partition` continuously since the earlier epoch `epoch`.
     pub(super) fn has_kept(&self, partition: &TopicPartition, epoch: i32) -> bool {
         epoch < self.epoch && self.held_since.get(partition).is_some_and(|since| *since <= epoch)
     }

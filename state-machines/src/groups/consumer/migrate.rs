@@ -1,4 +1,4 @@
-//! A classic group of consumers with its members becomes one of KIP-848, and back (KIP-848, "Upgrade and downgrade").
+//! Online upgrade of a classic group to a consumer group, and downgrade back (KIP-848).
 
 use std::rc::Rc;
 
@@ -14,8 +14,8 @@ use super::member::{Classic, Member};
 use super::{Consumer, MemberMarks, Now, Records, Rules, Topics};
 
 impl Consumer {
-    /// The group that a classic one becomes: everybody keeps what it holds. `None` if the members are not consumers
-    /// whose data is understood.
+    /// Upgrades a classic group; every member keeps its partitions. Returns `None` if a member's
+    /// subscription or assignment cannot be decoded.
     pub fn of_classic(
         id: Rc<str>,
         rules: Rc<Rules>,
@@ -31,14 +31,14 @@ impl Consumer {
             let metadata = one.protocols.first().map(|(_, metadata)| metadata)?;
             let (version, told) = ConsumerProtocolSubscription::read(metadata).ok()?;
             let mut held = match one.share.as_ref() {
-                // It was never given anything.
+                // The member has never had an assignment.
                 [] => Default::default(),
                 share => {
                     let share = ConsumerProtocolAssignment::read(share).ok()?;
                     by_name(&share.assigned_partitions, topics)
                 }
             };
-            // A leader may give a partition to two. The first keeps it.
+            // A classic leader may assign a partition to two members. The first keeps it.
             held.retain(|partition| {
                 let owner = group.owners.entry(*partition).or_insert_with(|| Rc::clone(&one.id));
                 *owner == one.id
@@ -73,7 +73,7 @@ impl Consumer {
         Some(group)
     }
 
-    /// Whether only members of the classic protocol are left, and nobody waits for the disk.
+    /// Whether only classic members remain and no writes or responses are pending.
     pub fn is_ready_to_be_classic(&self) -> bool {
         !self.members.is_empty()
             && self.writing.is_none()
@@ -82,12 +82,13 @@ impl Consumer {
             && self.members.values().all(|member| member.classic.is_some())
     }
 
-    /// How many members it has.
+    /// Returns the number of members.
     pub fn size(&self) -> usize {
         self.members.len()
     }
 
-    /// What a classic group takes over. Members that speak the new protocol stay behind.
+    /// Returns the state for a downgrade to a classic group. Members that use the consumer protocol
+    /// are omitted.
     pub fn moving(&self, topics: &dyn Topics) -> Moving {
         let members = self.members.iter().filter_map(|(id, member)| {
             let classic = member.classic.as_ref()?;
@@ -105,10 +106,10 @@ impl Consumer {
         Moving { generation: self.epoch, next_write: self.next_write, members: members.collect() }
     }
 
-    /// Everything that the log holds of the group, taken back.
+    /// Adds tombstones for all records of the group and its members.
     ///
     /// # Errors
-    /// A name is longer than a record can carry; but then none was written.
+    /// An ID is too long for the record format, in which case no record was ever written for it.
     pub fn take_all_back(&self, lines: &mut Records) -> Result<(), EncodeError> {
         let group = self.id.as_ref();
         for member in self.members.keys().map(AsRef::as_ref) {

@@ -1,4 +1,4 @@
-//! A group as records of `__consumer_offsets`, and back.
+//! Encodes a consumer group as `__consumer_offsets` records, and restores it from them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,14 +33,14 @@ impl MemberState {
         match code {
             0 => Self::Stable,
             1 => Self::Revoking,
-            // It looks again at what it may have.
+            // The member is reconciled again on its next heartbeat.
             _ => Self::Waiting,
         }
     }
 }
 
 impl Consumer {
-    /// The records that are out of date, as they must be.
+    /// Encodes the current values of the dirty records.
     pub(super) fn lines(&self, marks: &Marks) -> Records {
         let mut lines = Records::default();
         let group = self.id.as_ref();
@@ -113,10 +113,10 @@ impl Consumer {
         Ok(())
     }
 
-    /// Everything that the log may hold of a group without members, taken back.
+    /// Adds tombstones for all records that the log may hold for an empty group.
     ///
     /// # Errors
-    /// A name is longer than a record can carry; but then none was written.
+    /// An ID is too long for the record format, in which case no record was ever written for it.
     pub fn take_back(&self, lines: &mut Records) -> Result<(), EncodeError> {
         let group = self.id.as_ref();
         for member in self.unwritten.members.keys() {
@@ -129,10 +129,10 @@ impl Consumer {
         lines.tombstone(&GroupKey::ConsumerGroup { group })
     }
 
-    /// Takes in one record of the log. When all have been, [`Self::restored`] makes a group of them.
+    /// Applies one record from the log. Call [`Self::finish_replay`] after the last record.
     ///
     /// # Errors
-    /// The value is not what its key says.
+    /// The value cannot be decoded as the type that its key specifies.
     pub fn replay(&mut self, about: GroupKey<'_>, value: Option<&[u8]>) -> Result<(), DecodeError> {
         match about {
             GroupKey::ConsumerGroup { .. } => {
@@ -196,13 +196,13 @@ impl Consumer {
         if !self.members.contains_key(id) {
             self.members.insert(Rc::from(id), Member::new());
         }
-        self.members.get_mut(id).expect("it was put there just now")
+        self.members.get_mut(id).expect("the member was just inserted")
     }
 
-    /// All records have been taken in. The members have a whole session to be heard from again.
+    /// Rebuilds derived state after replay. Every member starts with a full session timeout.
     pub fn restored(&mut self, now: Now) {
         self.unwritten = Marks::default();
-        // Who was never described is nobody.
+        // Drop members that have no metadata record.
         let nobody = |member: &Member| member.rebalance_timeout.is_zero();
         let nobodies: Vec<Rc<str>> = self
             .members
@@ -218,7 +218,8 @@ impl Consumer {
             if let Some(name) = &member.instance_id {
                 self.statics.insert(Rc::clone(name), Rc::clone(id));
             }
-            // A log that others wrote may give a partition to two. The first keeps it, and the other waits for it.
+            // A log written by another implementation may assign a partition to two members. The
+            // first keeps it, and the second waits.
             let mut own = |partition: &TopicPartition| {
                 let owner = self.owners.entry(*partition).or_insert_with(|| Rc::clone(id));
                 *owner == *id
@@ -240,12 +241,12 @@ impl Consumer {
         self.seen = None;
         self.wake_at = self.next_due();
         if self.is_ready_to_be_classic() {
-            // It was to become a classic group before the end.
+            // A downgrade was due when the previous group coordinator stopped.
             self.wake_at = now.at;
         }
     }
 
-    /// Whether the log knows of such a group.
+    /// Whether the replayed records describe an existing group.
     pub fn is_known(&self) -> bool {
         self.epoch != 0 || !self.members.is_empty()
     }
@@ -262,10 +263,10 @@ impl Member {
         self.expression =
             value.subscribed_topic_regex.filter(|text| !text.is_empty()).map(Rc::from);
         let millis = u64::try_from(value.rebalance_timeout_ms).unwrap_or(0);
-        // Zero stands for a member that was never described.
+        // Zero is reserved for members that have no metadata record.
         self.rebalance_timeout = Duration::from_millis(millis.max(1));
         self.assignor = value.server_assignor.map(Rc::from);
-        // A member of the classic protocol always brings one along.
+        // A classic member always has at least one protocol.
         let classic = value.classic_member_metadata.as_ref();
         self.classic =
             classic.filter(|it| !it.supported_protocols.is_empty()).map(Classic::restore);
@@ -309,7 +310,7 @@ fn add<'a>(
     lines.add(&about, Some(|into: &mut Vec<u8>| value.write(into)))
 }
 
-/// The partitions of each topic.
+/// Groups partition indexes by topic.
 pub fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (TopicId, Vec<i32>)> {
     let mut rest = partitions.iter().peekable();
     std::iter::from_fn(move || {
@@ -322,7 +323,7 @@ pub fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (TopicId, Vec<i
     })
 }
 
-/// The other way round. What cannot be a partition is none.
+/// The inverse of [`by_topic`]. Invalid partition indexes are dropped.
 pub fn partitions<'a>(topics: impl Iterator<Item = (TopicId, &'a [i32])>) -> Partitions {
     let one = |(topic, indexes): (TopicId, &'a [i32])| {
         let indexes = indexes.iter().filter_map(|index| PartitionIndex::new(*index));
@@ -343,7 +344,7 @@ fn current(partitions: &Partitions, member: &Member) -> Vec<CurrentPartitions> {
     by_topic(partitions).map(one).collect()
 }
 
-/// Since when each of these is held, if the record says so; older ones do not.
+/// Returns the epoch in which each partition was assigned. Older records do not have this field.
 fn held_since(topic: &CurrentPartitions) -> impl Iterator<Item = (TopicPartition, i32)> {
     let since = topic.assignment_epochs.iter().flatten();
     topic.partitions.iter().zip(since).filter_map(|(index, since)| {

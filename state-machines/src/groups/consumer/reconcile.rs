@@ -1,4 +1,5 @@
-//! Reconciling: what each member shall hold, and how it gets there without two ever holding the same.
+//! Computes the target assignment and reconciles members towards it, so that no partition ever has
+//! two owners.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,7 +12,8 @@ use super::member::{Member, MemberState};
 use super::{Consumer, Now, Partitions, Topics};
 
 impl Consumer {
-    /// The assignor that most members want; the first of the broker's if nobody wants any.
+    /// Returns the assignor that most members selected, or the broker's default if none selected
+    /// one.
     pub(super) fn assignor(&self) -> Assignor {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for name in self.members.values().filter_map(|member| member.assignor.as_deref()) {
@@ -23,7 +25,7 @@ impl Consumer {
             .unwrap_or(Assignor::Uniform)
     }
 
-    /// Works out what every member shall hold in this epoch of the group.
+    /// Computes the target assignment for the current group epoch.
     pub(super) fn assign(&mut self, topics: &dyn Topics) {
         let mut counts: BTreeMap<TopicId, u32> = BTreeMap::new();
         let requests: Vec<Subscriber<'_>> = self
@@ -56,7 +58,8 @@ impl Consumer {
         self.unwritten.target = true;
     }
 
-    /// Takes a member as far towards its target as it can go now; whether it may read something else than before.
+    /// Moves a member as far towards its target assignment as currently possible. Returns whether
+    /// its assigned partitions changed.
     pub(super) fn reconcile(&mut self, id: &Rc<str>, owned: Option<&Partitions>) -> bool {
         let target_epoch = self.target_epoch;
         let Some(member) = self.members.get_mut(id) else { return false };
@@ -65,14 +68,14 @@ impl Consumer {
             MemberState::Revoking if still_owns(owned, &member.revoking) => return false,
             MemberState::Stable | MemberState::Revoking | MemberState::Waiting => {}
         }
-        // If it has to give more up, it has its full time for that.
+        // If the member must revoke more partitions, it gets a full rebalance timeout again.
         member.revoke_until = None;
         let held = |member: &Member| -> Partitions { &member.assigned | &member.revoking };
         let before = (member.epoch, member.state, member.assigned.clone(), held(member));
         let (kept, dropped): (Partitions, Partitions) =
             member.assigned.iter().partition(|partition| member.target.contains(*partition));
         if !dropped.is_empty() && still_owns(owned, &dropped) {
-            // It stays where it is until it has given these up.
+            // The member keeps its epoch until it has revoked these partitions.
             member.state = MemberState::Revoking;
             member.assigned = kept;
             member.revoking = dropped;
@@ -109,9 +112,10 @@ impl Consumer {
         got_other
     }
 
-    /// Gives a member that has just been told to give something up its time for that; until when, if so.
+    /// Starts or clears the member's revocation timeout, depending on its state. Returns the
+    /// deadline, if any.
     pub(super) fn watch_revocation(&mut self, now: Now, id: &str) -> Option<Nanos> {
-        // A member of the classic protocol is told to join again, and has its time for that.
+        // Classic members have a separate deadline for rejoining.
         let member = self.members.get_mut(id).filter(|member| member.classic.is_none())?;
         if member.state == MemberState::Revoking {
             let until = now.at + member.rebalance_timeout;
@@ -123,7 +127,7 @@ impl Consumer {
     }
 }
 
-/// Whether a member holds any of these still, as far as it has said.
+/// Whether the member may still own any of `any_of`. A member that reported nothing is assumed to.
 fn still_owns(owned: Option<&Partitions>, any_of: &Partitions) -> bool {
     owned.is_none_or(|owned| !owned.is_disjoint(any_of))
 }

@@ -1,4 +1,4 @@
-//! What the members read: topics by name, and topics that a regular expression finds.
+//! Subscriptions by topic name and by regular expression.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -10,22 +10,23 @@ use regex::{Regex, RegexBuilder};
 
 use super::{Beat, Consumer, Member, Now, Refusal};
 
-/// The longest regular expression that is taken.
+/// Maximum length of a subscription's regular expression.
 const EXPRESSION_BYTES_MAX: usize = 4096;
-/// What a compiled expression may take, and what it may take beside that while it searches.
+/// Memory limit for a compiled regular expression, and separately for its DFA cache.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// Expressions are tried on new topics no more often than this: each time every topic's name is looked at.
+/// Minimum interval between resolutions of regular expressions, because each one scans all topic
+/// names.
 const FIND_AGAIN: Duration = Duration::from_secs(10);
 
-/// The topics that there are.
+/// The topic metadata that a group needs.
 pub trait Topics {
-    /// Changes when they do.
+    /// Returns a version that changes whenever the topic metadata changes.
     fn version(&self) -> i64;
-    /// A topic's id and number of partitions, by its name.
+    /// Returns the ID and partition count of the topic with this name.
     fn find(&self, name: &str) -> Option<(TopicId, u32)>;
-    /// A topic's name, by its id.
+    /// Returns the name of the topic with this ID.
     fn name(&self, id: TopicId) -> Option<Rc<str>>;
-    /// The name of every topic that who asks may know of.
+    /// Visits the name of every topic that the requesting client is authorized to describe.
     fn each(&self, visit: &mut dyn FnMut(&Rc<str>));
 }
 
@@ -50,10 +51,10 @@ impl Topics for Image {
     }
 }
 
-/// The topics that an expression found.
+/// The topics that a regular expression matches.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// In which version of the topics.
+    /// The metadata version against which the regular expression was resolved.
     version: i64,
     names: Vec<Rc<str>>,
 }
@@ -71,10 +72,10 @@ impl Found {
     }
 }
 
-/// An expression of a client that matches whole names.
+/// Compiles a client's regular expression so that it matches whole topic names.
 ///
 /// # Errors
-/// It is none, or too large.
+/// `InvalidRegularExpression` if the pattern is invalid or too large.
 pub fn compile_expression(expression: &str) -> Result<Regex, Refusal> {
     let refused = Refusal {
         code: ErrorCode::InvalidRegularExpression,
@@ -90,13 +91,14 @@ pub fn compile_expression(expression: &str) -> Result<Regex, Refusal> {
             .build()
             .map_err(|_wrong| refused)
     };
-    // By itself first: brackets of ours must not make a whole of halves.
+    // Compile the pattern alone first, so that the added parentheses cannot balance an invalid
+    // pattern such as `a)(b`.
     build(expression)?;
     build(&format!(r"\A(?:{expression})\z"))
 }
 
 impl Consumer {
-    /// What a member's expression finds, if the group has not met it before.
+    /// Resolves the heartbeat's regular expression if it is new to the group.
     pub(super) fn find_new(
         &self,
         beat: &Beat,
@@ -109,7 +111,8 @@ impl Consumer {
         }
     }
 
-    /// Tries the expressions on topics that are new. As in Kafka, by the rights of the member whose heartbeat it is.
+    /// Resolves the regular expressions again after a metadata change. As in Kafka, this uses the
+    /// ACLs of the member whose heartbeat triggers the refresh.
     pub(super) fn search_again(&mut self, now: Now, topics: &dyn Topics) {
         let outdated = self.expressions.values().any(|found| found.version != topics.version());
         if !outdated || now.at < self.find_again {
@@ -117,14 +120,14 @@ impl Consumer {
         }
         (self.seen, self.find_again) = (None, now.at + FIND_AGAIN);
         for (expression, found) in &mut self.expressions {
-            // It was compiled before, so it can be again.
+            // The pattern compiled before, so this cannot fail.
             if let Ok(newer) = Found::search(expression, topics) {
                 *found = newer;
             }
         }
     }
 
-    /// Looks whether the topics that are read have changed since the group last looked.
+    /// Recomputes the hash of the subscribed topics if needed. Returns whether the hash changed.
     pub(super) fn look_at_topics(&mut self, topics: &dyn Topics, subscribed: bool) -> bool {
         let version = topics.version();
         if self.seen == Some(version) && !subscribed {
@@ -152,14 +155,16 @@ impl Consumer {
         named.chain(found).map(AsRef::as_ref).collect()
     }
 
-    /// The names of the topics that a member reads.
+    /// Returns the names of the topics that a member subscribes to, by name or by regular
+    /// expression.
     pub(super) fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
         let found = member.expression.as_ref().and_then(|text| self.expressions.get(text));
         let found = found.into_iter().flat_map(|found| &found.names);
         member.names.iter().chain(found).map(AsRef::as_ref)
     }
 
-    /// Whether any member reads this topic. What an expression that was not tried yet would find may be anything.
+    /// Whether any member subscribes to `topic`. An unresolved regular expression is assumed to
+    /// match.
     pub fn is_subscribed(&self, topic: &str) -> bool {
         self.members.values().any(|member| {
             let unknown =
@@ -168,7 +173,7 @@ impl Consumer {
         })
     }
 
-    /// Expressions that came out of the log are tried when the topics are at hand.
+    /// Marks replayed regular expressions as unresolved, so that the next heartbeat resolves them.
     pub(super) fn expect_expressions(&mut self) {
         let texts = self.members.values().filter_map(|member| member.expression.clone());
         let unsearched = || Found { version: -1, names: Vec::new() };
@@ -177,7 +182,7 @@ impl Consumer {
     }
 }
 
-/// A number that differs when the bytes do (FNV-1a).
+/// Computes the 64-bit FNV-1a hash of `bytes`.
 pub fn hash(bytes: impl Iterator<Item = u8>) -> i64 {
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
@@ -185,7 +190,7 @@ pub fn hash(bytes: impl Iterator<Item = u8>) -> i64 {
     hash.cast_signed()
 }
 
-/// A number that differs when the topics or their partitions do; 0 for none.
+/// Hashes topic IDs and partition counts. Returns 0 for an empty set.
 fn fingerprint(topics: &BTreeSet<(TopicId, u32)>) -> i64 {
     if topics.is_empty() {
         return 0;
@@ -211,7 +216,7 @@ mod tests {
         assert_eq!(matches("^a.*$", "abc"), Ok(true));
         assert_eq!(matches("(?i)ORDERS", "orders"), Ok(true));
         let wrong = Err(ErrorCode::InvalidRegularExpression);
-        // Look-around and back-references are not in RE2's language.
+        // RE2 syntax has no look-around or back-references.
         for bad in ["(", "a)(b", "[", "(?=a)", r"(a)\1", "*", "((a{1000}){1000}){1000}"] {
             assert_eq!(matches(bad, "a"), wrong, "{bad}");
         }

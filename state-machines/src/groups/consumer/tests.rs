@@ -1,7 +1,9 @@
-//! Scenarios in text: a line that begins with `>` is a command, what follows is all that came of it.
+//! Scenario tests for consumer groups. In a scenario file, a line starting with `>` is a command,
+//! and the following lines are its expected output.
 //!
-//! A member is shown as `name@epoch{what it may read}`, then `-{what it must give up}`, and `?` while it waits. One of
-//! the classic protocol has a `~` behind its name.
+//! A member is shown as `name@epoch{assigned partitions}`, followed by
+//! `-{partitions pending revocation}`, and by `?` while it waits for unreleased partitions. A
+//! classic member has `~` after its name.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -23,7 +25,7 @@ use crate::scenario::scenarios;
 
 mod random;
 
-/// The topics of a test, by name.
+/// The topic metadata of a test, by topic name.
 #[derive(Debug, Default)]
 struct World {
     version: i64,
@@ -41,14 +43,14 @@ impl World {
         self.topics.remove(name);
     }
 
-    /// `a:0` for the first partition of the topic whose id is all `a`.
+    /// Formats partitions. `a:0` is partition 0 of the topic whose ID consists of `a` bytes.
     fn show(partitions: &Partitions) -> String {
         let one =
             |one: &TopicPartition| format!("{}:{}", char::from(one.topic.get()[0]), one.index);
         partitions.iter().map(one).collect::<Vec<_>>().join(" ")
     }
 
-    /// What a member of the classic protocol tells of itself; without `owned` it is one that gives everything up first.
+    /// Encodes a classic member's subscription. Without `owned`, the member uses eager rebalancing.
     fn subscription(&self, names: &[Rc<str>], owned: Option<&Partitions>) -> Bytes {
         let held = owned.into_iter().flat_map(by_topic).filter_map(|(id, partitions)| {
             let (name, _) = self.topics.iter().find(|(_, (known, _))| *known == id)?;
@@ -64,9 +66,9 @@ impl World {
         Bytes::from(bytes)
     }
 
-    /// What such a member was given.
+    /// Decodes a classic member's assignment.
     fn share(&self, bytes: &[u8]) -> Partitions {
-        let share = ConsumerProtocolAssignment::read(bytes).expect("our own share");
+        let share = ConsumerProtocolAssignment::read(bytes).expect("a valid assignment");
         classic_members::by_name(&share.assigned_partitions, self)
     }
 
@@ -98,7 +100,7 @@ impl Topics for World {
     }
 }
 
-/// The records of a group, as a compacted log has them.
+/// A group's records as a compacted log would retain them.
 #[derive(Debug, Default, Clone)]
 struct Disk {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -125,7 +127,7 @@ impl Disk {
     }
 }
 
-/// The kinds and members of records.
+/// Formats the type and member ID of each record.
 fn show_lines(lines: &Records) -> String {
     let one = |(key, value): (&[u8], Option<&[u8]>)| {
         let about = GroupKey::decode(key).expect("our own key");
@@ -151,7 +153,7 @@ fn rules() -> Rules {
     }
 }
 
-/// A group under test, its clock, its topics and its disk.
+/// The group under test, with its clock, topic metadata and log.
 struct Stage {
     rules: Rc<Rules>,
     group: Consumer,
@@ -184,7 +186,7 @@ impl Stage {
     }
 
     fn now(&self) -> Now {
-        let wall_ms = i64::try_from(self.at.as_millis()).expect("a short story");
+        let wall_ms = i64::try_from(self.at.as_millis()).expect("scenario time fits in an i64");
         Now { at: Nanos::ZERO + self.at, wall_ms }
     }
 
@@ -346,7 +348,7 @@ impl Stage {
         self.say(&format!("{state} {epoch}/{target} [{}]", members.join(", ")));
     }
 
-    /// Lets time pass, waking the machine whenever it wants to be.
+    /// Advances the clock, calling `tick` at each deadline.
     fn wait(&mut self, time: Duration) {
         let until = self.at + time;
         loop {
@@ -373,7 +375,7 @@ impl Stage {
             match action {
                 Action::Tell(asker, reply) => {
                     let who = self.askers.remove(&asker);
-                    let who = who.unwrap_or_else(|| "ANSWERED TWICE".to_owned());
+                    let who = who.unwrap_or_else(|| "DUPLICATE RESPONSE".to_owned());
                     let told = self.show(&reply);
                     self.say(&format!("{who}{told}"));
                 }
@@ -418,7 +420,7 @@ impl Stage {
     }
 
     fn say(&mut self, line: &str) {
-        writeln!(self.out, "{line}").expect("text can be appended to");
+        writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 

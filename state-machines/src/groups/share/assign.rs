@@ -1,4 +1,5 @@
-//! Kafka's assignor `simple`: each partition is read by somebody, and with more members than partitions by several.
+//! Kafka's `simple` share group assignor. Every partition is assigned, to several members if there
+//! are more members than partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -7,14 +8,14 @@ use protocol::{PartitionIndex, TopicPartition};
 
 use super::{Partitions, Topics};
 
-/// Gives each member, of which only the topics are known, its partitions. Who comes first in the list has more where it does
-/// not come out even.
+/// Assigns partitions to members, given each member's subscribed topics. If the division is uneven,
+/// earlier members get more.
 pub(super) fn assign(members: &[&[Rc<str>]], topics: &dyn Topics) -> Vec<Partitions> {
     let mut readers: BTreeMap<&Rc<str>, Vec<usize>> = BTreeMap::new();
     for (at, names) in members.iter().enumerate() {
         names.iter().for_each(|name| readers.entry(name).or_default().push(at));
     }
-    // Topics with the same readers are shared out as one.
+    // Topics with the same subscribers are assigned together.
     let mut together: BTreeMap<Vec<usize>, Vec<TopicPartition>> = BTreeMap::new();
     for (name, readers) in readers {
         let Some((topic, partitions)) = topics.find(name) else { continue };
@@ -25,7 +26,7 @@ pub(super) fn assign(members: &[&[Rc<str>]], topics: &dyn Topics) -> Vec<Partiti
     }
     let mut shares = vec![Partitions::new(); members.len()];
     for (readers, partitions) in together {
-        // So often each partition is given away that every reader gets one.
+        // Assign each partition often enough that every subscriber gets at least one.
         let times = readers.len().div_ceil(partitions.len().max(1));
         let given = partitions.iter().cycle().take(times * partitions.len());
         for (partition, reader) in given.zip(readers.iter().cycle()) {

@@ -1,8 +1,8 @@
-//! What members of share groups are told.
+//! Tests of share group heartbeats and assignments.
 
 use super::*;
 
-/// Topics by name, with their numbers of partitions.
+/// Topic names and their partition counts.
 struct Known(Vec<(&'static str, u32)>);
 
 impl Topics for Known {
@@ -28,7 +28,8 @@ fn at(seconds: u64) -> Now {
     Now { at: Nanos::ZERO + Duration::from_secs(seconds), wall_ms: 0 }
 }
 
-/// What a member hears: a code, or its epoch and its partitions, by the last digit of the topic and the index.
+/// Formats a heartbeat response: the error code, or the epoch followed by the assignment as
+/// `topic/partition`.
 fn said(told: &Told) -> String {
     if told.code != ErrorCode::None {
         return format!("{:?}", told.code);
@@ -77,7 +78,7 @@ impl Stage {
 
 #[test]
 fn every_partition_is_read_and_no_member_is_idle() {
-    // As Apache Kafka does it: members, partitions, and how many each has.
+    // Cases as in Apache Kafka: member count, partition count, and partitions per member.
     for (members, partitions, expected) in [
         (3, 1, vec![1, 1, 1]),
         (1, 3, vec![3]),
@@ -98,19 +99,19 @@ fn every_partition_is_read_and_no_member_is_idle() {
 #[test]
 fn members_come_and_go() {
     let mut stage = Stage::new(vec![("t", 2)]);
-    // The first answer has the partitions already.
+    // The first response already contains the assignment.
     assert_eq!(stage.beat("a", 0, Some(&["t"])), "1 1/0 1/1");
     assert_eq!(stage.beat("a", 1, None), "1 -");
     assert_eq!(stage.beat("b", 0, Some(&["t"])), "2 1/1");
     assert_eq!(stage.beat("a", 1, None), "2 1/0");
-    // The answer was lost; then all is well.
+    // The response was lost, so the assignment is sent again.
     assert_eq!(stage.beat("a", 1, None), "2 1/0");
     assert_eq!(stage.beat("a", 2, None), "2 -");
     assert_eq!(stage.beat("a", 9, None), "FencedMemberEpoch");
     assert_eq!(stage.beat("c", 3, None), "UnknownMemberId");
     assert_eq!(stage.beat("b", -1, None), "-1 -");
     assert_eq!(stage.beat("a", 2, None), "3 1/0 1/1");
-    // A topic that comes into being is read from the next heartbeat on.
+    // A newly created topic is assigned on the next heartbeat.
     assert_eq!(stage.beat("a", 3, Some(&["t", "u"])), "3 -");
     stage.topics.0.push(("u", 1));
     assert_eq!(stage.beat("a", 3, None), "4 1/0 1/1 2/0");

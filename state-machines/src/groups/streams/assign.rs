@@ -1,7 +1,8 @@
-//! Who shall work on which tasks, and who keeps copies of their state. A pure function of the members and what they had.
+//! The sticky task assignor: a pure function from the members and their previous tasks to active
+//! and standby tasks.
 //!
-//! Everybody gets the same number of tasks, as far as that comes out even, and as few of them move as that allows. A task
-//! that must move goes where its state is, if anybody has it.
+//! Tasks are spread as evenly as possible while moving as few as possible. A task that must move
+//! goes to a process that already has its state, if there is one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,15 +10,17 @@ use std::sync::Arc;
 use super::tasks::{Task, Tasks};
 use super::topology::Part;
 
-/// A member, as far as its share depends on it.
+/// The assignor's view of a member.
 pub(super) struct Candidate<'a> {
-    /// The process it is part of. All members of a process use one directory, so a state is there only once.
+    /// The member's process ID. Members of a process share a state directory, which can hold a
+    /// task's state only once.
     pub(super) process: &'a str,
-    /// What it was to hold so far.
+    /// The member's previous target assignment.
     pub(super) before: &'a Tasks,
 }
 
-/// What each of the members shall hold, in their order, with `copies` of each state beside the one that is worked with.
+/// Computes the target assignment of each member, in order, with `standby_replicas` standbys for
+/// each stateful task.
 pub(super) fn assign(
     members: &[Candidate<'_>],
     parts: &BTreeMap<Arc<str>, Part>,
@@ -31,7 +34,7 @@ pub(super) fn assign(
         let parts = parts.iter().filter(|(_, part)| part.has_state == has_state);
         parts.flat_map(|(id, part)| (0..part.tasks).map(|at| (Arc::clone(id), at))).collect()
     };
-    // Those with state first, so that they are shared out evenly by themselves, too.
+    // Assign stateful tasks first, so that they are also balanced on their own.
     let stateful = of(true);
     sharing.give_active(&stateful);
     sharing.give_active(&of(false));
@@ -44,7 +47,7 @@ pub(super) fn assign(
 struct Sharing<'a> {
     members: &'a [Candidate<'a>],
     shares: Vec<Tasks>,
-    /// What each process had, and what it has now.
+    /// The previous (`had`) and the newly assigned (`has`) tasks of each process.
     had: BTreeMap<&'a str, BTreeSet<&'a Task>>,
     has: BTreeMap<&'a str, BTreeSet<Task>>,
 }
@@ -64,17 +67,17 @@ impl<'a> Sharing<'a> {
         self.shares[member].active.len() + self.shares[member].standby.len()
     }
 
-    /// Whether the state of a task is in this member's directory.
+    /// Whether the member's process already has the task's state.
     fn had(&self, member: usize, task: &Task) -> bool {
         self.had.get(self.members[member].process).is_some_and(|had| had.contains(task))
     }
 
-    /// Gives each task to one member.
+    /// Assigns each task to one member as an active task.
     fn give_active(&mut self, tasks: &[Task]) {
         let given: usize = self.shares.iter().map(|share| share.active.len()).sum();
         let all = given + tasks.len();
         let (each, more) = (all / self.shares.len(), all % self.shares.len());
-        // So many may have one more than the others.
+        // `more` is the number of members that may get one task above the quota.
         let with_more = self.shares.iter().filter(|share| share.active.len() > each).count();
         let mut more = more.saturating_sub(with_more);
         let owners: BTreeMap<&Task, usize> = self
@@ -110,7 +113,8 @@ impl<'a> Sharing<'a> {
         }
     }
 
-    /// Has one more process keep a copy of each task's state, as long as there is one that has none.
+    /// Adds one standby for each task, on a process that does not have the task yet, if there is
+    /// one.
     fn give_standby(&mut self, tasks: &[Task]) {
         let given: usize = (0..self.shares.len()).map(|member| self.load(member)).sum();
         let most = (given + tasks.len()).div_ceil(self.shares.len());
@@ -130,7 +134,7 @@ impl<'a> Sharing<'a> {
         }
     }
 
-    /// The members of processes that do not have a task.
+    /// Returns the members whose process has not been assigned `task`.
     fn without(&self, task: &Task) -> impl Iterator<Item = usize> {
         let has = |member: &usize| {
             self.has.get(self.members[*member].process).is_some_and(|has| has.contains(task))

@@ -1,4 +1,4 @@
-//! A group as administrators see it, and where members can be asked for their state.
+//! Builds the description of a streams group, and its Interactive Queries endpoint information.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use super::member::Profile;
 use super::tasks::{TaskSet, Tasks, by_part};
 use super::{Endpoint, Places, Streams, Topology};
 
-/// A group.
+/// A streams group as reported by StreamsGroupDescribe.
 #[derive(Debug, Clone)]
 pub struct Described {
     pub state: &'static str,
     pub epoch: i32,
     pub target_epoch: i32,
     pub topology: Option<Topology>,
-    /// How many partitions the application's own topics have, or must have.
+    /// The actual or required partition count of each internal topic.
     pub own: BTreeMap<Arc<str>, i32>,
     pub members: Vec<Person>,
 }
 
-/// One of its members.
+/// A member as reported by StreamsGroupDescribe.
 #[derive(Debug, Clone)]
 pub struct Person {
     pub id: Arc<str>,
@@ -30,7 +30,7 @@ pub struct Person {
 }
 
 impl Streams {
-    /// The group and its members.
+    /// Describes the group and its members.
     pub fn describe(&self) -> Described {
         let members = self.members.iter().map(|(id, member)| Person {
             id: Arc::clone(id),
@@ -49,7 +49,7 @@ impl Streams {
         }
     }
 
-    /// What can be asked for at each address. Members of one process have the same.
+    /// Returns the partitions served at each endpoint. Members of one process share an endpoint.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let mut all: BTreeMap<&(String, u16), [TaskSet; 2]> = BTreeMap::new();
         for member in self.members.values() {
@@ -66,7 +66,7 @@ impl Streams {
         all.into_iter().map(one).collect()
     }
 
-    /// The partitions that are read for these tasks.
+    /// Returns the source partitions of `tasks`.
     fn places(&self, tasks: &TaskSet) -> Places {
         let of_part = |(id, indexes): (&Arc<str>, Vec<i32>)| {
             let topics = self.layout.parts.get(id).into_iter().flat_map(|part| &part.topics);
@@ -81,7 +81,7 @@ impl Streams {
 }
 
 impl Described {
-    /// Every topic that it reads or makes.
+    /// Returns the names of all source and internal topics of the topology.
     pub fn topics(&self) -> BTreeSet<&str> {
         let told = self.topology.as_ref().map(Topology::told);
         let parts = told.into_iter().flat_map(|told| told.subtopologies);

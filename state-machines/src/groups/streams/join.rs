@@ -1,4 +1,4 @@
-//! The heartbeat, by which members join, stay, tell what has changed, and go.
+//! StreamsGroupHeartbeat handling: members join, renew their session, report changes and leave.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +12,16 @@ use super::tasks::Tasks;
 use super::topology::{Layout, Topology};
 use super::{Action, Asker, Now, Obstacle, Refusal, Reply, Rules, Status, Streams, Told, Topics};
 
-/// A member that waits for something which may come at any moment asks again so soon.
+/// The heartbeat interval for a member that is waiting for an imminent change.
 const SOON: Duration = Duration::from_millis(500);
 
-/// A heartbeat, as it travels between shards. What is `None` has not changed.
+/// A StreamsGroupHeartbeat request in a form that can be sent between shards. Fields that are
+/// `None` are unchanged.
 #[derive(Debug, Clone)]
 pub struct Beat {
     pub member_id: Arc<str>,
-    /// 0 to join, [`LEAVE`] or [`AWAY`] to go, else the member's epoch.
+    /// 0 to join, [`LEAVE_GROUP_EPOCH`] or [`LEAVE_GROUP_STATIC_EPOCH`] to leave, otherwise the
+    /// member epoch.
     pub epoch: i32,
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
@@ -27,14 +29,14 @@ pub struct Beat {
     pub client_host: String,
     pub rebalance_timeout: Option<Duration>,
     pub topology: Option<Topology>,
-    /// What the member holds.
+    /// The tasks that the member currently owns.
     pub owned: Option<Tasks>,
     pub process_id: Option<String>,
     pub endpoint: Option<(String, u16)>,
     pub tags: Option<Vec<(String, String)>>,
-    /// The newest word about endpoints that it has.
+    /// The epoch of the endpoint information that the member has.
     pub endpoints_epoch: i32,
-    /// It wants the whole application to stop.
+    /// The member requests a shutdown of the whole application.
     pub stops_all: bool,
 }
 
@@ -45,7 +47,7 @@ impl Beat {
 }
 
 impl Streams {
-    /// A member joins, lives or goes.
+    /// Handles a StreamsGroupHeartbeat request.
     pub fn heartbeat(
         &mut self,
         now: Now,
@@ -80,7 +82,8 @@ impl Streams {
         let was_empty = self.members.is_empty();
         let (id, is_new) = self.claim(&beat, before, rules.size_max)?;
         if was_empty {
-            // What is written of a group without members may be on its way out.
+            // The records of an empty group may be in the process of being deleted, so write the
+            // topology again.
             self.unwritten.insert(Line::Topology);
             if !rules.delay.is_zero() {
                 self.delayed_until = Some(now.at + rules.delay);
@@ -110,15 +113,18 @@ impl Streams {
             self.endpoints_epoch += 1;
         }
         let due = revokes.map_or(member.deadline, |until| until.min(member.deadline));
-        // One that misses what it reads gives up after twice the interval that it was told.
+        // Keep the normal interval for missing source topics: the client fails after waiting twice
+        // the interval.
         let obstacle = self.layout.obstacle.as_ref().map(|status| status.code);
         let waits = obstacle != Some(Obstacle::MissingSourceTopics)
             && (self.delayed_until.is_some()
                 || !self.layout.missing.is_empty()
                 || member.held != member.target);
-        // After a lost answer it is told again what that one said. Kafka Streams tells all that it holds then.
+        // Resend the assignment after a lost response, in which case Kafka Streams reports all
+        // tasks it owns.
         let missed = is_behind || owned.is_some_and(|owned| owned != member.held);
-        // Topics are made with the member's rights, so only those of its own topology.
+        // Topics are created with this member's ACLs, so only if they belong to the member's own
+        // topology.
         let is_stale =
             self.topology.as_ref().is_some_and(|it| member.who.topology_epoch < it.epoch);
         let told = Told {
@@ -137,7 +143,7 @@ impl Streams {
         Ok(told)
     }
 
-    /// What the member is to know beside its tasks.
+    /// Returns the statuses to include in the member's response.
     fn statuses(&self, id: &str) -> Vec<Status> {
         let known = self.topology.as_ref().map_or(0, |topology| topology.epoch);
         let own = self.members.get(id).map_or(known, |member| member.who.topology_epoch);
@@ -161,8 +167,9 @@ impl Streams {
         all.into_iter().flatten().collect()
     }
 
-    /// The member that was the same thread of the same process, which was killed and has been started again. Nobody else can
-    /// have its directory, where the process has its name from, and so nobody has to wait until the old one is missed.
+    /// Finds the member that the same stream thread had before its process was restarted. The
+    /// process ID is stored in the state directory, which only one process can lock, so the old
+    /// member can be replaced without waiting for its session to expire.
     fn predecessor(&self, beat: &Beat) -> Option<Arc<str>> {
         let process = beat.process_id.as_ref().filter(|id| !id.is_empty())?;
         let is_same = |who: &Profile| {
@@ -175,7 +182,8 @@ impl Streams {
         found.map(|(id, _)| Arc::clone(id))
     }
 
-    /// All members have one topology: a new one is taken from who is alone.
+    /// Checks that all members use the same topology. A different topology is accepted only from
+    /// the group's sole member.
     fn check_topology(&self, beat: &Beat, before: Option<&Arc<str>>) -> Result<(), Refusal> {
         let (Some(known), Some(told)) = (&self.topology, &beat.topology) else { return Ok(()) };
         let is_same = |id: &Arc<str>| *id == beat.member_id || Some(id) == before;
@@ -188,7 +196,8 @@ impl Streams {
         })
     }
 
-    /// Finds the member that a heartbeat comes from; one that joins is taken in. Gives its id, and whether it is new.
+    /// Returns the ID of the member that sent a heartbeat and whether it is new, adding the member
+    /// if it is joining.
     fn claim(
         &mut self,
         beat: &Beat,
@@ -234,17 +243,18 @@ impl Streams {
         Ok((Arc::clone(&beat.member_id), true))
     }
 
-    /// A member is back under a new id, and gets its old place.
+    /// Moves a restarted member, with its tasks, to its new member ID.
     fn take_over(&mut self, old: &Arc<str>, id: &Arc<str>) -> Result<(Arc<str>, bool), Refusal> {
         if self.members.contains_key(id) {
-            // A member's id cannot be taken over as well.
+            // The new ID already belongs to another member.
             return Err(ErrorCode::FencedInstanceId.into());
         }
         let mut member = self.members.remove(old).ok_or(ErrorCode::UnknownMemberId)?;
-        // Who comes back holds nothing.
+        // A restarted member owns no tasks, so its pending revocations are complete.
         (member.epoch, member.previous_epoch) = (0, 0);
         (member.revoking, member.revoke_until) = (Tasks::default(), None);
-        // Who wanted everybody to stop has been started again. Others may not have heard of it yet.
+        // The member that requested the shutdown has restarted. Keep the request while other
+        // members may not have received it.
         if self.stopped_by.as_ref() == Some(old) {
             let others_work = self.members.values().any(|it| it.epoch != AWAY);
             self.stopped_by = others_work.then(|| Arc::clone(id));
@@ -257,7 +267,7 @@ impl Streams {
         Ok((Arc::clone(id), false))
     }
 
-    /// Notes what a member tells of itself; whether the tasks have to be shared out anew.
+    /// Updates a member's metadata from its heartbeat. Returns whether a new assignment is needed.
     fn update(&mut self, id: &Arc<str>, beat: Beat) -> bool {
         let Some(member) = self.members.get_mut(id) else { return false };
         let topology_epoch = beat.topology.as_ref().map(|topology| topology.epoch);
@@ -271,7 +281,7 @@ impl Streams {
             rebalance_timeout: beat.rebalance_timeout.unwrap_or(old.rebalance_timeout),
             topology_epoch: topology_epoch.unwrap_or(old.topology_epoch),
             process_id: beat.process_id.unwrap_or(old.process_id),
-            // Who joins and names none has none.
+            // A join without an endpoint clears the previous one.
             endpoint: beat.endpoint.or(old.endpoint.filter(|_| !joins)),
             tags: beat.tags.unwrap_or(old.tags),
         };
@@ -296,7 +306,8 @@ impl Streams {
         changed
     }
 
-    /// Looks whether there is something else to share out since the group last looked at the topics.
+    /// Reconfigures the topology if the topic metadata has changed. Returns whether the layout
+    /// changed.
     fn look_at_topics(&mut self, topics: &dyn Topics) -> bool {
         let Some(topology) = &self.topology else { return false };
         if self.seen == Some(topics.version()) {
@@ -318,7 +329,7 @@ impl Streams {
         };
         let member = self.members.get_mut(&id).ok_or(ErrorCode::UnknownMemberId)?;
         if beat.epoch == AWAY {
-            // It works on nothing while it is away.
+            // A static member that has left temporarily runs no tasks.
             (member.revoking, member.revoke_until) = (Tasks::default(), None);
             member.set_epoch(AWAY);
             self.unwritten.insert(Line::CurrentMember(Arc::clone(&id)));
@@ -330,7 +341,7 @@ impl Streams {
             self.remove(now, &id);
         }
         if self.members.values().all(|member| member.epoch == AWAY) {
-            // Everybody has stopped.
+            // All members have stopped, so the shutdown is complete.
             self.stopped_by = None;
         }
         let nothing = Told::refused(ErrorCode::None.into());
@@ -338,12 +349,13 @@ impl Streams {
     }
 }
 
-/// Whether a member knows how far it has come. One that joins anew begins without tasks, so it may be anywhere.
+/// Validates the member epoch of a heartbeat. A joining member owns no tasks, so its stored epoch
+/// is irrelevant.
 fn check_epoch(member: &Member, beat: &Beat) -> Result<(), Refusal> {
     if beat.joins() || beat.epoch == member.epoch {
         return Ok(());
     }
-    // The answer that told of the newer epoch may have been lost.
+    // The response with the new epoch may have been lost.
     let knows_the_one_before = beat.epoch == member.previous_epoch
         && beat.epoch < member.epoch
         && beat.owned.as_ref().is_some_and(|owned| owned.is_within(&member.held));

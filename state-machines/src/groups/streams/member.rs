@@ -1,4 +1,4 @@
-//! One member of a group of Kafka Streams.
+//! A member of a streams group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,58 +7,60 @@ use runtime::Nanos;
 
 use super::tasks::{Task, Tasks};
 
-/// What a member tells of itself.
+/// The metadata that a member reports about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Profile {
-    /// The name by which a static member comes back.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// How long it may take to give tasks up.
+    /// How long the member may take to revoke tasks.
     pub rebalance_timeout: Duration,
-    /// The version of the topology that it knows.
+    /// The epoch of the member's topology.
     pub topology_epoch: i32,
-    /// The process it is part of. Kafka Streams keeps this name in the directory with the states.
+    /// The ID of the member's process. Kafka Streams stores it in the state directory.
     pub process_id: String,
-    /// Where it can be asked for its state.
+    /// The member's host and port for Interactive Queries.
     pub endpoint: Option<(String, u16)>,
     pub tags: Vec<(String, String)>,
 }
 
-/// A member.
+/// A member of a streams group.
 #[derive(Debug, Default)]
 pub(super) struct Member {
     pub(super) who: Profile,
     pub(super) epoch: i32,
-    /// The epoch before: the answer that told of the new one may have been lost.
+    /// The previous member epoch, still accepted because the response with the new epoch may have
+    /// been lost.
     pub(super) previous_epoch: i32,
-    /// What it has been given.
+    /// The tasks currently assigned to the member.
     pub(super) held: Tasks,
-    /// What it must give up.
+    /// The tasks pending revocation.
     pub(super) revoking: Tasks,
-    /// The epoch in which it got each task that it works on; none where that is not known.
+    /// The epoch in which each active task was assigned. Tasks with an unknown epoch are absent.
     pub(super) held_since: BTreeMap<Task, i32>,
-    /// What it shall hold.
+    /// The member's target assignment.
     pub(super) target: Tasks,
-    /// If nothing is heard from it until then, it is dead.
+    /// When the member's session expires, unless it sends a heartbeat.
     pub(super) deadline: Nanos,
-    /// If it has not given up until then what it must, it is sent away.
+    /// The member is removed if it has not revoked its tasks by this time.
     pub(super) revoke_until: Option<Nanos>,
 }
 
 impl Member {
-    /// When it is sent away if nothing happens.
+    /// Returns the earlier of the session deadline and the revocation deadline.
     pub(super) fn due(&self) -> Nanos {
         self.revoke_until.map_or(self.deadline, |until| until.min(self.deadline))
     }
 
-    /// Whether it holds all that it shall, and nothing else.
+    /// Whether the member has fully reconciled to the target assignment of `target_epoch`.
     pub(super) fn has_reached(&self, target_epoch: i32) -> bool {
         self.epoch == target_epoch && self.revoking.is_empty() && self.held == self.target
     }
 
-    /// Notes the present epoch for the tasks that it works on since now.
+    /// Records the current epoch for newly assigned active tasks, and drops the entries of released
+    /// tasks.
     pub(super) fn note_held(&mut self) {
         let before = std::mem::take(&mut self.held_since);
         let held = self.held.active.iter().chain(&self.revoking.active);
@@ -66,13 +68,14 @@ impl Member {
         self.held_since = held.map(|task| (task.clone(), since(task))).collect();
     }
 
-    /// Whether it worked on a task in an epoch that has passed, and does ever since.
+    /// Whether `task` has been active on this member continuously since the earlier epoch `epoch`.
     pub(super) fn has_kept(&self, task: &Task, epoch: i32) -> bool {
         epoch < self.epoch && self.held_since.get(task).is_some_and(|since| *since <= epoch)
     }
 
-    /// Whether another member of the process `process` cannot have a task yet because of this one. `to_work` is whether it
-    /// shall work on it: only one member does. A state is in the directory of a process only once.
+    /// Whether this member prevents `task` from being assigned to another member of `process`. A
+    /// task can be active (`as_active`) on only one member, and a process can hold a task in only
+    /// one role.
     pub(super) fn blocks(&self, task: &Task, to_work: bool, process: &str) -> bool {
         let is_near = self.who.process_id == process;
         let has = |tasks: &Tasks| {

@@ -1,4 +1,4 @@
-//! A group as records of `__consumer_offsets`, and back.
+//! Encodes a streams group as `__consumer_offsets` records, and restores it from them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::Records;
 
 const NAMES_FIT: &str = "names came from a request and fit a record";
 
-/// The setting by which tasks are shared out, as records name it.
+/// The name of the assignment setting, as stored in the group's metadata record.
 const COPIES: &str = "num.standby.replicas";
 
-/// A record of the group.
+/// Identifies one of the group's records.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Line {
     Topology,
@@ -35,7 +35,7 @@ pub(super) enum Line {
 }
 
 impl Line {
-    /// All records of one member.
+    /// Returns the keys of a member's three records.
     pub(super) fn of_member(id: &Arc<str>) -> [Self; 3] {
         let id = || Arc::clone(id);
         [Self::Member(id()), Self::TargetMember(id()), Self::CurrentMember(id())]
@@ -54,7 +54,7 @@ impl Line {
 }
 
 impl Streams {
-    /// These records as they must be now; of a member that is gone they are taken back.
+    /// Encodes the current values of the given records, with tombstones for removed members.
     pub(super) fn records(&self, lines: &BTreeSet<Line>) -> Records {
         let mut records = Records::default();
         for line in lines {
@@ -119,10 +119,10 @@ impl Streams {
         }
     }
 
-    /// Everything that the log may hold of a group without members, taken back.
+    /// Adds tombstones for all records that the log may hold for an empty group.
     ///
     /// # Errors
-    /// A name is longer than a record can carry; but then none was written.
+    /// An ID is too long for the record format, in which case no record was ever written for it.
     pub fn take_back(&self, records: &mut Records) -> Result<(), EncodeError> {
         let gone = self.unwritten.iter().map(Line::about);
         let gone = gone.filter(|about| {
@@ -135,10 +135,10 @@ impl Streams {
         Ok(())
     }
 
-    /// Takes in one record of the log. When all have been, [`Self::restored`] makes a group of them.
+    /// Applies one record from the log. Call [`Self::finish_replay`] after the last record.
     ///
     /// # Errors
-    /// The value is not what its key says.
+    /// The value cannot be decoded as the type that its key specifies.
     pub fn replay(
         &mut self,
         about: StreamsKey<'_>,
@@ -184,9 +184,9 @@ impl Streams {
         self.members.entry(Arc::from(id)).or_default()
     }
 
-    /// All records have been taken in. The members have a whole session to be heard from again.
+    /// Rebuilds derived state after replay. Every member starts with a full session timeout.
     pub fn restored(&mut self, now: Now, session: Duration) {
-        // Who was never described is nobody.
+        // Drop members that have no metadata record.
         let is_nobody = |member: &Member| member.who.rebalance_timeout.is_zero();
         let nobodies = self.members.extract_if(.., |_, member| is_nobody(member));
         let nobodies: Vec<Arc<str>> = nobodies.map(|(id, _)| id).collect();
@@ -204,7 +204,7 @@ impl Streams {
         self.wake_at = self.next_due();
     }
 
-    /// Whether the log knows of such a group.
+    /// Whether the replayed records describe an existing group.
     pub fn is_known(&self) -> bool {
         self.epoch != 0 || !self.members.is_empty()
     }
@@ -227,7 +227,7 @@ impl Profile {
         }
     }
 
-    /// Where it can be asked for its state, as messages have it.
+    /// Returns the member's Interactive Queries endpoint in its wire form.
     pub fn endpoint(&self) -> Option<StreamsEndpoint<'_>> {
         self.endpoint.as_ref().map(|(host, port)| StreamsEndpoint { host, port: *port })
     }
@@ -241,7 +241,7 @@ impl Profile {
             rack_id: owned(value.rack_id),
             client_id: value.client_id.to_owned(),
             client_host: value.client_host.to_owned(),
-            // Zero stands for a member that was never described.
+            // Zero is reserved for members that have no metadata record.
             rebalance_timeout: Duration::from_millis(millis.max(1)),
             topology_epoch: value.topology_epoch,
             process_id: value.process_id.to_owned(),
@@ -274,7 +274,7 @@ impl Member {
         }
     }
 
-    /// Only of what is worked on it matters since when.
+    /// Encodes tasks for the current assignment record. Only active tasks carry assignment epochs.
     fn current_tasks<'a>(&self, tasks: &'a TaskSet, are_active: bool) -> Vec<CurrentTasks<'a>> {
         let one = |(part, partitions): (&'a Arc<str>, Vec<i32>)| {
             let since = |index: &i32| self.held_since.get(&(Arc::clone(part), *index)).copied();
@@ -306,7 +306,7 @@ impl Member {
     }
 }
 
-/// Every task, and since when it is worked on if the record says so.
+/// Iterates over the tasks of a record entry, each with its assignment epoch if the record has one.
 fn each<'a>(of: &'a CurrentTasks<'_>) -> impl Iterator<Item = (Task, Option<i32>)> + 'a {
     let part: Arc<str> = Arc::from(of.subtopology_id);
     let since = of.assignment_epochs.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Sharing out: what each member shall hold, and how it gets there.
+//! Computes the target assignment of tasks and reconciles members towards it.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use super::tasks::{Task, TaskSet, Tasks};
 use super::{Now, Streams};
 
 impl Streams {
-    /// Works out what every member shall hold in this epoch of the group: nothing while there is an obstacle.
+    /// Computes the target assignment for the current group epoch. It is empty while the topology
+    /// is not ready.
     pub(super) fn assign(&mut self) {
         let members = self.members.values();
         let candidates = members
@@ -30,9 +31,10 @@ impl Streams {
         self.unwritten.insert(Line::Target);
     }
 
-    /// Takes a member as far towards its target as it can go now; whether it holds something else than before.
+    /// Moves a member as far towards its target assignment as currently possible. Returns whether
+    /// its assigned tasks changed.
     pub(super) fn reconcile(&mut self, id: &str, owned: Option<&Tasks>) -> bool {
-        // Nothing was shared out yet if the group waits for more members.
+        // The target epoch is still 0 during the initial rebalance delay.
         let target_epoch = self.target_epoch.max(1);
         let Some(member) = self.members.get(id) else { return false };
         if member.has_reached(target_epoch) {
@@ -45,7 +47,7 @@ impl Streams {
         let dropped = member.held.without(&member.target);
         let kept = member.held.common(&member.target);
         let (held, revoking) = if !dropped.is_empty() && still_has(&dropped) {
-            // It stays where it is until it has given these up.
+            // The member keeps its epoch until it has revoked these tasks.
             (kept, dropped)
         } else {
             let free = self.free(id, &member.target.without(&kept));
@@ -56,7 +58,7 @@ impl Streams {
         let moves_on = revoking.is_empty() && member.epoch != target_epoch;
         if got_other || moves_on || member.revoking != revoking {
             (member.held, member.revoking) = (held, revoking);
-            // If it has to give more up, it has its full time for that.
+            // If the member must revoke more tasks, it gets a full rebalance timeout again.
             member.revoke_until = None;
             if moves_on {
                 member.set_epoch(target_epoch);
@@ -68,7 +70,7 @@ impl Streams {
         got_other
     }
 
-    /// Those of the tasks that no other member stands in the way of.
+    /// Returns the tasks in `wanted` that no other member blocks.
     fn free(&self, id: &str, wanted: &Tasks) -> Tasks {
         let process = self.members.get(id).map_or("", |member| &member.who.process_id);
         let others = || self.members.iter().filter(|(other, _)| ***other != *id);
@@ -81,7 +83,7 @@ impl Streams {
         Tasks::of([free(active, true), free(standby, false), free(warmup, false)])
     }
 
-    /// Gives a member that has just been told to give something up its time for that.
+    /// Starts or clears the member's revocation timeout. Returns the deadline, if any.
     pub(super) fn watch_revocation(&mut self, now: Now, id: &str) -> Option<Nanos> {
         let member = self.members.get_mut(id)?;
         if member.revoking.is_empty() {

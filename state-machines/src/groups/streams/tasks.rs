@@ -1,34 +1,35 @@
-//! Tasks: what the work of an application is cut into.
+//! Tasks, the units of work of a Kafka Streams application.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use protocol::kafka::streams_group_heartbeat::TaskIds;
 
-/// A part of an application, and the partition of its topics that is worked on.
+/// A subtopology ID and a partition index.
 pub(crate) type Task = (Arc<str>, i32);
 
-/// Tasks, in order.
+/// A sorted set of tasks.
 pub(crate) type TaskSet = BTreeSet<Task>;
 
-/// Tasks, by what a member does with them.
+/// A member's tasks, by role.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tasks {
-    /// It works on them.
+    /// Tasks that the member runs.
     pub active: TaskSet,
-    /// It keeps a copy of their state.
+    /// Tasks for which the member maintains a copy of the state.
     pub standby: TaskSet,
-    /// It fetches their state, to work on them soon. Only what another broker wrote down has any.
+    /// Tasks whose state the member is restoring in order to run them. Only assignments written by
+    /// another broker implementation have any.
     pub warmup: TaskSet,
 }
 
 impl Tasks {
-    /// The sets in the order in which messages have them.
+    /// Returns the active, standby and warm-up sets, in the order that messages use.
     pub const fn roles(&self) -> [&TaskSet; 3] {
         [&self.active, &self.standby, &self.warmup]
     }
 
-    /// From such sets.
+    /// Builds a value from the active, standby and warm-up sets.
     pub fn of(roles: [TaskSet; 3]) -> Self {
         let [active, standby, warmup] = roles;
         Self { active, standby, warmup }
@@ -38,32 +39,32 @@ impl Tasks {
         self.roles().iter().all(|role| role.is_empty())
     }
 
-    /// Whether a task is among them, in any role.
+    /// Whether `task` is present in any role.
     pub fn contains(&self, task: &Task) -> bool {
         self.roles().iter().any(|role| role.contains(task))
     }
 
-    /// Whether both have a task in the same role.
+    /// Whether `self` and `other` have a common task in the same role.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.roles().iter().zip(other.roles()).any(|(one, other)| !one.is_disjoint(other))
     }
 
-    /// Whether the other has all of them, in the same roles.
+    /// Whether `other` contains every task of `self` in the same role.
     pub fn is_within(&self, other: &Self) -> bool {
         self.roles().iter().zip(other.roles()).all(|(one, other)| one.is_subset(other))
     }
 
-    /// Those that the other has as well, in the same roles.
+    /// Returns the tasks that `other` also has in the same role.
     pub fn common(&self, other: &Self) -> Self {
         self.with(other, |one, other| one & other)
     }
 
-    /// Those that the other does not have in the same roles.
+    /// Returns the tasks that `other` does not have in the same role.
     pub fn without(&self, other: &Self) -> Self {
         self.with(other, |one, other| one - other)
     }
 
-    /// All of both.
+    /// Returns the tasks of both, role by role.
     pub fn and(&self, other: &Self) -> Self {
         self.with(other, |one, other| one | other)
     }
@@ -74,7 +75,7 @@ impl Tasks {
     }
 }
 
-/// The partitions of each part of the application.
+/// Groups partition indexes by subtopology.
 pub(crate) fn by_part(tasks: &TaskSet) -> impl Iterator<Item = (&Arc<str>, Vec<i32>)> {
     let mut rest = tasks.iter().peekable();
     std::iter::from_fn(move || {
@@ -87,13 +88,13 @@ pub(crate) fn by_part(tasks: &TaskSet) -> impl Iterator<Item = (&Arc<str>, Vec<i
     })
 }
 
-/// Tasks as messages have them.
+/// Converts tasks to their wire form.
 pub fn to_ids(tasks: &TaskSet) -> Vec<TaskIds<'_>> {
     let ids = by_part(tasks);
     ids.map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions }).collect()
 }
 
-/// The other way round.
+/// Converts tasks from their wire form.
 pub fn from_ids(ids: &[TaskIds<'_>]) -> TaskSet {
     let one = |ids: &TaskIds<'_>| {
         let part: Arc<str> = Arc::from(ids.subtopology_id);

@@ -1,7 +1,9 @@
-//! Scenarios in text: a line that begins with `>` is a command, what follows is all that came of it.
+//! Scenario tests for streams groups. In a scenario file, a line starting with `>` is a command,
+//! and the following lines are its expected output.
 //!
-//! A member is shown as `name@epoch{what it works on}`, then `+{copies of states}`, `-{what it must give up}`, and `?` while it
-//! waits. `soon` is told who shall ask again soon. Task `1:0` works on the first partition of what part 1 of the application reads.
+//! A member is shown as `name@epoch{active tasks}`, followed by `+{standby tasks}`,
+//! `-{tasks pending revocation}`, and `?` while it has not reached its target. `soon` marks a
+//! shortened heartbeat interval. Task `1:0` is partition 0 of subtopology 1.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -22,7 +24,7 @@ mod layout;
 mod random;
 mod sharing;
 
-/// The topics of a test, by name, and how many partitions they have.
+/// The topics of a test, with their partition counts.
 #[derive(Debug, Default, Clone)]
 struct World {
     version: i64,
@@ -35,7 +37,7 @@ impl World {
         self.topics.insert(name.to_owned(), count);
     }
 
-    /// Makes what a member was told that is missing.
+    /// Creates the internal topics that a heartbeat reported as missing.
     fn make(&mut self, missing: &[NewTopic]) {
         for topic in missing {
             self.set(&topic.name, topic.partitions.unsigned_abs());
@@ -63,7 +65,8 @@ fn topic(name: &str) -> StreamsTopic<'_> {
     StreamsTopic { name, ..StreamsTopic::default() }
 }
 
-/// Counts words: part 0 reads them and passes them on, part 1 keeps the counts.
+/// A word count topology: subtopology 0 repartitions the words, and subtopology 1 stores the
+/// counts.
 fn word_count() -> StreamsTopology<'static> {
     let words = Subtopology {
         subtopology_id: "0",
@@ -80,7 +83,7 @@ fn word_count() -> StreamsTopology<'static> {
     StreamsTopology { epoch: 0, subtopologies: vec![words, counts] }
 }
 
-/// Passes every word on as it is.
+/// A stateless topology with one subtopology.
 fn copy() -> StreamsTopology<'static> {
     let part =
         Subtopology { subtopology_id: "0", source_topics: vec!["words"], ..Subtopology::default() };
@@ -97,7 +100,7 @@ fn rules() -> Rules {
     }
 }
 
-/// A heartbeat of a member that is a process of its own.
+/// Builds a heartbeat of a member that is the only thread of its process.
 fn beat(id: &str, epoch: i32) -> Beat {
     let joins = epoch == 0;
     Beat {
@@ -108,7 +111,7 @@ fn beat(id: &str, epoch: i32) -> Beat {
         client_id: id.to_owned(),
         client_host: "/h".to_owned(),
         rebalance_timeout: joins.then_some(Duration::from_secs(60)),
-        topology: joins.then(|| Topology::new(word_count()).expect("a good one")),
+        topology: joins.then(|| Topology::new(word_count()).expect("a valid topology")),
         owned: joins.then(Tasks::default),
         process_id: joins.then(|| id.to_owned()),
         endpoint: None,
@@ -130,7 +133,7 @@ fn read(text: &str) -> TaskSet {
     text.split(',').filter_map(one).collect()
 }
 
-/// The records of a group, as a compacted log has them.
+/// A group's records as a compacted log would retain them.
 #[derive(Debug, Default, Clone)]
 struct Disk(BTreeMap<Vec<u8>, Vec<u8>>);
 
@@ -157,7 +160,7 @@ impl Disk {
     }
 }
 
-/// The kinds and members of records.
+/// Formats the type and member ID of each record.
 fn show_lines(lines: &Records) -> String {
     let one = |(key, value): (&[u8], Option<&[u8]>)| {
         let name = match GroupKey::decode(key).expect("our own key") {
@@ -174,14 +177,14 @@ fn show_lines(lines: &Records) -> String {
     lines.each().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// A group under test, its clock, its topics and its disk.
+/// The group under test, with its clock, topic metadata and log.
 struct Stage {
     rules: Rules,
     group: Streams,
     world: World,
     at: Duration,
     askers: BTreeMap<Asker, String>,
-    /// The newest word about endpoints that each member has.
+    /// The last endpoint information epoch that each member received.
     endpoints: BTreeMap<String, i32>,
     disk: Disk,
     fails: bool,
@@ -246,12 +249,12 @@ impl Stage {
                     beat.process_id = Some(process.to_owned());
                 }
                 if given("app") == Some("copy") {
-                    beat.topology = Some(Topology::new(copy()).expect("a good one"));
+                    beat.topology = Some(Topology::new(copy()).expect("a valid topology"));
                 }
                 beat.endpoint = given("at").map(|host| (host.to_owned(), 80));
                 beat.stops_all = rest.contains(&"stop");
                 beat.endpoints_epoch = self.endpoints.get(name).copied().unwrap_or(0);
-                let asker = Asker::try_from(self.askers.len()).expect("a short story");
+                let asker = Asker::try_from(self.askers.len()).expect("few waiters");
                 self.askers.insert(asker, name.to_owned());
                 let with = (self.rules, &self.world as &dyn Topics);
                 self.group.heartbeat(now, asker, beat, with, &mut actions);
@@ -292,7 +295,7 @@ impl Stage {
         self.say(&format!("{} {epoch}/{target} [{members}]", self.group.state()));
     }
 
-    /// Lets time pass, waking the machine whenever it wants to be.
+    /// Advances the clock, calling `tick` at each deadline.
     fn wait(&mut self, time: Duration) {
         let until = self.at + time;
         loop {
@@ -370,7 +373,7 @@ impl Stage {
     }
 
     fn say(&mut self, line: &str) {
-        writeln!(self.out, "{line}").expect("text can be appended to");
+        writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 

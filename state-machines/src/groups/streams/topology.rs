@@ -1,5 +1,5 @@
-//! What an application is made of, and what follows from that with the topics that there are: its tasks, and the topics that
-//! have to be made for it.
+//! An application's topology, and what it implies for the existing topics: the tasks, and the
+//! internal topics to create.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,21 +15,21 @@ use protocol::reader::DecodeError;
 use super::super::consumer::{Refusal, Topics, hash};
 use super::{Obstacle, Status};
 
-/// So large a topology may be: it must fit a record with room to spare.
+/// Maximum encoded size of a topology. It must fit comfortably in one record.
 const BYTES_MAX: usize = 512 * 1024;
-/// So many tasks there may be: who works on all of them must fit a record, too.
+/// Maximum number of tasks. An assignment of all tasks to one member must also fit in one record.
 const TASKS_MAX: i64 = 30_000;
-/// Its tasks, each times the topics that it reads.
+/// Maximum sum, over all subtopologies, of the task count times the number of source topics.
 const SOURCE_PARTITIONS_MAX: i64 = 1_000_000;
 
-/// What an application is made of.
+/// The topology of a Kafka Streams application.
 #[derive(Debug, Clone)]
 pub struct Topology {
-    /// The value of its record.
+    /// The encoded topology, as stored in its record.
     pub(super) bytes: Arc<[u8]>,
-    /// Its version.
+    /// The topology epoch.
     pub epoch: i32,
-    /// The part that reads each topic.
+    /// Maps each source topic to the ID of the subtopology that reads it.
     readers: BTreeMap<Arc<str>, Arc<str>>,
 }
 
@@ -40,13 +40,13 @@ impl PartialEq for Topology {
 }
 
 impl Topology {
-    /// What a member tells, if it can be.
+    /// Validates and normalizes the topology that a member sent.
     ///
     /// # Errors
-    /// It contradicts itself, or is too large.
+    /// `StreamsInvalidTopology` if the topology is inconsistent or too large.
     pub fn new(mut told: StreamsTopology<'_>) -> Result<Self, Refusal> {
         check(&told)?;
-        // So that the same is the same, whoever tells it.
+        // Sort, so that equal topologies have equal encodings.
         told.subtopologies.sort_by_key(|part| part.subtopology_id);
         for part in &mut told.subtopologies {
             for group in &mut part.copartition_groups {
@@ -60,15 +60,15 @@ impl Topology {
         }
         let mut bytes = Vec::new();
         let written = told.write(&mut bytes).ok().filter(|()| bytes.len() <= BYTES_MAX);
-        // It is read again and again, so it must be readable.
+        // The bytes are decoded repeatedly later, so check now that decoding succeeds.
         let kept = written.and_then(|()| Self::read(&bytes).ok());
         kept.ok_or(invalid("The topology is too large."))
     }
 
-    /// What a record says.
+    /// Decodes a topology record.
     ///
     /// # Errors
-    /// It is no topology.
+    /// The bytes are not a valid topology.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         let told = StreamsTopology::read(bytes)?;
         let mut readers = BTreeMap::new();
@@ -79,13 +79,14 @@ impl Topology {
         Ok(Self { bytes: Arc::from(bytes), epoch: told.epoch, readers })
     }
 
-    /// All of it.
+    /// Decodes the full topology.
     pub fn told(&self) -> StreamsTopology<'_> {
-        // These bytes have been read before; if ever they cannot be, only this application has nothing to do.
+        // These bytes were decoded before. Should that ever fail, only this application is left
+        // without tasks.
         StreamsTopology::read(&self.bytes).unwrap_or_default()
     }
 
-    /// The part that reads a topic.
+    /// Returns the ID of the subtopology that reads `topic`.
     pub(super) fn reader(&self, topic: &str) -> Option<&Arc<str>> {
         self.readers.get(topic)
     }
@@ -95,7 +96,7 @@ const fn invalid(message: &'static str) -> Refusal {
     Refusal { code: ErrorCode::StreamsInvalidTopology, message }
 }
 
-/// What can be seen to be wrong without the topics.
+/// Performs the validation that needs no topic metadata.
 fn check(told: &StreamsTopology<'_>) -> Result<(), Refusal> {
     let written = told.subtopologies.iter().flat_map(|part| &part.repartition_sink_topics);
     let written: BTreeSet<&str> = written.copied().collect();
@@ -158,31 +159,31 @@ fn has_unresolvable_cycle(parts: &[Subtopology<'_>]) -> bool {
     parts.iter().flat_map(|part| &part.repartition_sink_topics).any(|name| !resolved.contains(name))
 }
 
-/// A part of the application as it can be worked on.
+/// A subtopology, configured against the topic metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// How many tasks it has: as many as the largest of its topics has partitions.
+    /// The number of tasks, which is the largest partition count of the source topics.
     pub tasks: i32,
-    /// Whether tasks have something to take along when they move.
+    /// Whether the tasks are stateful, that is, have changelog topics.
     pub has_state: bool,
-    /// The topics it reads, and their partitions.
+    /// The source topics and their partition counts.
     pub topics: Vec<(Arc<str>, i32)>,
 }
 
-/// What follows from a topology with the topics that there are.
+/// A topology configured against the existing topics: its tasks and internal topics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub parts: BTreeMap<Arc<str>, Part>,
-    /// Why nothing can be worked on.
+    /// The reason why no tasks can be assigned, if any.
     pub obstacle: Option<Status>,
-    /// The topics that have to be made.
+    /// The internal topics that must be created.
     pub missing: Vec<NewTopic>,
-    /// How many partitions the application's own topics have, or must have.
+    /// The actual or required partition count of each internal topic.
     pub own: BTreeMap<Arc<str>, i32>,
 }
 
 impl Layout {
-    /// Works it out.
+    /// Configures `topology` against the current topic metadata.
     pub(super) fn new(topology: &Topology, topics: &dyn Topics) -> Self {
         let told = topology.told();
         let counts = Counts { topics, own: BTreeMap::new() };
@@ -191,12 +192,12 @@ impl Layout {
             .unwrap_or_else(|obstacle| Self { obstacle: Some(obstacle), ..Self::default() })
     }
 
-    /// Whether there is anything to work on.
+    /// Whether tasks can be assigned.
     pub(super) fn is_ready(&self) -> bool {
         self.obstacle.is_none() && !self.parts.is_empty()
     }
 
-    /// A number that differs when there is something else to share out.
+    /// Returns a hash that changes whenever the tasks to assign change.
     pub(super) fn fingerprint(&self) -> i64 {
         let parts = self.parts.iter().flat_map(|(id, part)| {
             let topics = part.topics.iter().flat_map(|(name, count)| {
@@ -209,7 +210,7 @@ impl Layout {
     }
 }
 
-/// How many partitions topics have: those that there are, and the application's own as they must be.
+/// Partition counts: the actual ones of existing topics, and the required ones of internal topics.
 struct Counts<'a> {
     topics: &'a dyn Topics,
     own: BTreeMap<&'a str, i32>,
@@ -250,7 +251,7 @@ impl<'a> Counts<'a> {
             if tasks_all > TASKS_MAX {
                 return Err(uneven(format!("The application has more than {TASKS_MAX} tasks.")));
             }
-            // Answers name each of them.
+            // Responses list each of these partitions.
             read_all += i64::from(tasks) * topics.len() as i64;
             if read_all > SOURCE_PARTITIONS_MAX {
                 return Err(uneven(format!(
@@ -258,7 +259,7 @@ impl<'a> Counts<'a> {
                 )));
             }
             let has_state = !part.state_changelog_topics.is_empty();
-            // One that is read anyway needs no copy.
+            // A source topic that is reused as a changelog does not have to be created.
             let read = BTreeSet::from_iter(&part.source_topics);
             let logs = part.state_changelog_topics.iter();
             let logs = logs.filter(|log| !read.contains(&log.name));
@@ -288,9 +289,9 @@ impl<'a> Counts<'a> {
         Ok(layout)
     }
 
-    /// The topics by which parts pass records on have as many partitions as the largest topic that is read for them, as far as
-    /// that is known when the part's turn comes. Kafka goes through the parts again and again; here those are visited that
-    /// got something to read, in the same order.
+    /// Gives each repartition topic the largest partition count known so far among the inputs of
+    /// the subtopology that writes it. Kafka loops over all subtopologies repeatedly; this visits,
+    /// in the same order, only those whose inputs have become known.
     fn pass_on(&mut self, parts: &[Subtopology<'a>]) -> Result<(), Status> {
         let mut readers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (at, part) in parts.iter().enumerate() {
@@ -323,7 +324,8 @@ impl<'a> Counts<'a> {
         Err(uneven("The subtopologies form a cycle.".to_owned()))
     }
 
-    /// Topics that are joined must have the same number of partitions; those that are made here get it.
+    /// Checks that copartitioned topics have equal partition counts, and applies that count to
+    /// their repartition topics.
     fn align(&mut self, part: &Subtopology<'a>) -> Result<(), Status> {
         for group in &part.copartition_groups {
             let place = |place: &i16| usize::try_from(*place).ok();

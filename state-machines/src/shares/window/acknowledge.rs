@@ -1,4 +1,4 @@
-//! Members say what became of their records.
+//! Applies members' acknowledgements to the window.
 
 use protocol::ErrorCode;
 use protocol::kafka::share_fetch::AcknowledgementBatch;
@@ -6,14 +6,14 @@ use runtime::Nanos;
 
 use super::{Reason, Rules, State, Window};
 
-/// What became of a record, as it is on the wire.
+/// The acknowledge type codes of the wire protocol.
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-/// Why acknowledgements do not count.
+/// The error code and message with which acknowledgements are rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wrong {
     pub code: ErrorCode,
@@ -35,7 +35,7 @@ const NOT_ITS_OWN: Wrong = Wrong {
     message: "The record state is invalid. The acknowledgement of delivery could not be completed.",
 };
 
-/// How many records were accepted, given back, and rejected.
+/// The numbers of records that were accepted, released and rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Acknowledged {
     pub accepted: u64,
@@ -44,10 +44,11 @@ pub struct Acknowledged {
 }
 
 impl Window {
-    /// Takes in what `member` says of its records: all of it, or nothing if something is wrong.
+    /// Applies `member`'s acknowledgements atomically: all of them, or none if any is invalid.
     ///
     /// # Errors
-    /// A record was never handed out, or is not the member's own. What is finished already is no error.
+    /// A batch is malformed, or a record was never delivered or is not acquired by `member`.
+    /// Records below the start offset are ignored.
     pub fn acknowledge(
         &mut self,
         now: Nanos,
@@ -110,7 +111,7 @@ impl Window {
         Ok(done)
     }
 
-    /// Whatever is said of records before this offset comes too late, and is no error.
+    /// Returns the offset below which acknowledgements are ignored without an error.
     fn floor(&self) -> i64 {
         self.start.max(self.log_start)
     }
@@ -131,17 +132,17 @@ impl Window {
             return Err(bad("There must be one acknowledge type for all records or one for each."));
         }
         if acknowledge_types.iter().any(|one| !(GAP..=RENEW).contains(one)) {
-            return Err(bad("An acknowledge type is not known."));
+            return Err(bad("Unknown acknowledge type."));
         }
         if !rules.renews && acknowledge_types.contains(&RENEW) {
-            let message = "The group does not renew locks.";
+            let message = "Lock renewal is not enabled for the group.";
             return Err(Wrong { code: ErrorCode::InvalidRecordState, message });
         }
         if *last < self.floor() {
             return Ok(());
         }
         if *last >= self.end {
-            let never = bad("The records were never handed out.");
+            let never = bad("The records were never acquired.");
             return Err(if *last < self.inherited_end { NOT_ITS_OWN } else { never });
         }
         let its = |state: &State| matches!(state, State::Acquired(owner, _) if **owner == *member);

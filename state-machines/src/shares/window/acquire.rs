@@ -1,4 +1,4 @@
-//! Handing records out: what was given back first, then what is new, in the order of the log.
+//! Acquires records for a member in offset order, so released records come before new ones.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -8,55 +8,56 @@ use runtime::Nanos;
 use super::spans::Place;
 use super::{Rules, State, Window};
 
-/// What was read of the log: a batch, by its offsets.
+/// The offset range of a batch, or of a single record, that was read from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
     pub first: i64,
     pub last: i64,
-    /// There is something in it for members: it neither marks the end of a transaction nor belongs to one that failed.
+    /// The batch holds records for members: it is neither a transaction marker nor part of an
+    /// aborted transaction.
     pub counts: bool,
-    /// Nothing of it was free when these were read, so nobody has looked into it.
+    /// The range had no available records when it was read, so it was not decoded.
     pub is_closed: bool,
-    /// A hash of the key, if this is one record and the group has those of a key one after the other.
+    /// The hash of the key, if this is a single record and the group orders by key.
     pub key: Option<u64>,
-    /// Where this one record begins and ends among those of its batch.
+    /// The byte range of this single record among the records of its batch.
     pub bytes: (u32, u32),
-    /// Nobody gets it before then.
+    /// The earliest time at which the record may be delivered.
     pub not_before: Option<Nanos>,
 }
 
 impl Batch {
-    /// A whole batch.
+    /// Describes a whole batch.
     pub const fn whole(first: i64, last: i64, counts: bool) -> Self {
         Self { first, last, counts, is_closed: false, key: None, bytes: (0, 0), not_before: None }
     }
 
-    /// Nobody has looked into it.
+    /// Describes a range that was not decoded.
     pub const fn closed(first: i64, last: i64) -> Self {
         Self { is_closed: true, ..Self::whole(first, last, true) }
     }
 }
 
-/// Who wants how much.
+/// A member's request to acquire records.
 #[derive(Debug, Clone)]
 pub struct Ask {
     pub member: Arc<str>,
-    /// How many records.
+    /// The number of records requested.
     pub records: i64,
-    /// No more than that; else the last batch is handed out whole.
+    /// Treat `records` as a strict limit. Otherwise the last batch is acquired whole.
     pub exactly: bool,
 }
 
-/// Records that a member has got.
+/// A range of records acquired by a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acquired {
     pub first: i64,
     pub last: i64,
-    /// How often they were handed out, this time included.
+    /// The delivery count, including this delivery.
     pub count: u16,
 }
 
-/// What one request gets.
+/// The state of one acquisition in progress.
 struct Taking<'a> {
     now: Nanos,
     ask: &'a Ask,
@@ -64,9 +65,9 @@ struct Taking<'a> {
     until: Nanos,
     taken: Vec<Acquired>,
     records: i64,
-    /// Nothing is free up to there, as far as is known.
+    /// No record is available up to this offset.
     passed: i64,
-    /// What changes before the end, and into what: state and count.
+    /// The ranges below `end` to update, and (in `changes`) their new state and delivery count.
     places: Vec<Place>,
     changes: Vec<(State, u16)>,
 }
@@ -98,8 +99,8 @@ impl Taking<'_> {
 }
 
 impl Window {
-    /// Hands out records of `batches`, which are the next ones from `from` on, in order. No more of them are looked at than
-    /// are needed.
+    /// Acquires records from `batches`, which are the consecutive batches starting at `from`. The
+    /// iterator is consumed only as far as needed.
     pub fn acquire(
         &mut self,
         now: Nanos,
@@ -128,11 +129,11 @@ impl Window {
                 at = at.max(batch.last + 1);
                 continue;
             }
-            // Compaction has taken what was here.
+            // Compaction has removed the offsets before this batch.
             self.pass_over(at, batch.first - 1);
             at = at.max(batch.first);
             if batch.is_closed {
-                // Whatever has become free meanwhile is looked at the next time.
+                // Records that became available after the read are left for the next fetch.
             } else if !batch.counts {
                 self.pass_over(at, batch.last);
             } else if self.take(at, &batch, &mut taking).is_break() {
@@ -154,7 +155,7 @@ impl Window {
         taking.taken
     }
 
-    /// There is nothing for anybody between two offsets.
+    /// Archives the offsets `first..=last`, which hold no deliverable records.
     fn pass_over(&mut self, first: i64, last: i64) {
         if first > last {
             return;
@@ -176,7 +177,8 @@ impl Window {
         }
     }
 
-    /// Whether a record must wait, for its time or for others of its key. Only single records do.
+    /// Defers a single record whose delivery time is in the future or whose key has an earlier
+    /// unfinished record. Returns whether it did.
     fn put_off(&mut self, at: i64, count: u16, batch: &Batch, taking: &mut Taking<'_>) -> bool {
         let state = if batch.key.is_some_and(|key| self.keys.must_wait(key, at, batch.bytes)) {
             State::Parked
@@ -194,7 +196,7 @@ impl Window {
         true
     }
 
-    /// Takes what is free of a batch, from `at` on.
+    /// Acquires the available records of `batch`, starting at offset `at`.
     fn take(&mut self, mut at: i64, batch: &Batch, taking: &mut Taking<'_>) -> ControlFlow<()> {
         let batch_records = batch.last - batch.first + 1;
         while at <= batch.last {
@@ -203,7 +205,8 @@ impl Window {
                     return ControlFlow::Break(());
                 };
                 if span.first > at {
-                    // Start has moved on while batches were passed over: what is before it is done.
+                    // `start` advanced while batches were skipped, and the records before it are
+                    // finished.
                     at = span.first;
                     continue;
                 }
@@ -215,7 +218,7 @@ impl Window {
                 }
                 (part_last, span.count)
             } else {
-                // However large a batch is, the window is not larger.
+                // Even a large batch must not exceed the window's capacity.
                 let room = self.room(taking.rules);
                 if room <= 0 {
                     return ControlFlow::Break(());
@@ -230,7 +233,7 @@ impl Window {
             let portion = taking.rules.portion(count, batch_records);
             if let Some(portion) = portion {
                 if taking.records > 0 {
-                    // It goes alone.
+                    // A limited portion is delivered in a response of its own.
                     return ControlFlow::Break(());
                 }
                 records = records.min(portion);

@@ -1,7 +1,7 @@
-//! Order by key: of all records of a key that are not finished, only the first may be handed out.
+//! Key ordering: of the unfinished records with the same key, only the first may be delivered.
 //!
-//! Records of a key are a line, each knows the next one, and they stand in the order of the log. So what a record costs does not
-//! depend on how many there are.
+//! The records of each key form a linked list in offset order, so the cost per record does not
+//! depend on the number of records.
 
 use std::collections::VecDeque;
 
@@ -14,32 +14,33 @@ struct Known {
     key: u64,
     /// See [`super::Batch::bytes`].
     bytes: (u32, u32),
-    /// The next one of its key.
+    /// The offset of the next record with the same key.
     next: Option<i64>,
-    /// It only stands here because others before it are not finished.
+    /// The record is finished, and is kept only because earlier records are not.
     is_finished: bool,
 }
 
-/// The records of a key that are not finished: there is at least one.
+/// The first and last unfinished record of a key.
 #[derive(Debug, Clone, Copy)]
 struct Line {
     first: i64,
     last: i64,
 }
 
-/// Records that are not finished and have a key.
+/// The unfinished records that have a key.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keys {
-    /// By their offsets; the first one is not finished.
+    /// The records in offset order. The first is always unfinished.
     records: VecDeque<Known>,
-    /// How many of them are not finished.
+    /// The number of unfinished records.
     open: usize,
-    /// By key. Clients choose these, but no more than a window has unfinished records.
+    /// The chain of each key hash. Clients choose the keys, but their number is bounded by the
+    /// window's limit on unfinished records.
     lines: Map<u64, Line>,
 }
 
 impl Keys {
-    /// A record is seen. Whether an earlier one of its key is not finished.
+    /// Registers a record. Returns whether an earlier record with the same key is unfinished.
     pub(super) fn must_wait(&mut self, key: u64, offset: i64, bytes: (u32, u32)) -> bool {
         let known = Known { offset, key, bytes, next: None, is_finished: false };
         match self.place(offset) {
@@ -49,7 +50,8 @@ impl Keys {
                 self.line_up(key, offset);
             }
             Err(at) => {
-                // At the end, but where an earlier one was handed out before the group wanted an order.
+                // This appends, unless an earlier record was delivered before key ordering was
+                // enabled.
                 self.records.insert(at, known);
                 self.line_up(key, offset);
             }
@@ -57,7 +59,7 @@ impl Keys {
         self.lines.get(&key).is_some_and(|line| line.first != offset)
     }
 
-    /// Puts a record in its place among those of its key.
+    /// Inserts a record into its key's chain in offset order.
     fn line_up(&mut self, key: u64, offset: i64) {
         self.open += 1;
         let line = self.lines.entry(key).or_insert(Line { first: offset, last: offset });
@@ -75,19 +77,19 @@ impl Keys {
         }
     }
 
-    /// The last one of a key before `offset`.
+    /// Returns the last record before `offset` in the chain that starts at `first`.
     fn before(&self, first: i64, offset: i64) -> i64 {
         let next = |at: &i64| self.known(*at).and_then(|it| it.next).filter(|next| *next < offset);
         std::iter::successors(Some(first), next).last().unwrap_or(first)
     }
 
-    /// Has `next` come after a record; gives what came after it so far.
+    /// Sets the successor of the record at `offset`, and returns the previous successor.
     fn link(&mut self, offset: i64, next: Option<i64>) -> Option<i64> {
         let at = self.place(offset).ok()?;
         std::mem::replace(&mut self.records[at].next, next)
     }
 
-    /// Where the bytes of a record were, if it is not finished.
+    /// Returns the noted byte range of an unfinished record.
     pub(super) fn bytes(&self, offset: i64) -> Option<(u32, u32)> {
         self.known(offset).filter(|known| !known.is_finished).map(|known| known.bytes)
     }
@@ -96,13 +98,13 @@ impl Keys {
         self.place(offset).ok().map(|at| &self.records[at])
     }
 
-    /// Where a record stands, or would.
+    /// Returns the index of the record at `offset`, or the index at which it would be inserted.
     fn place(&self, offset: i64) -> Result<usize, usize> {
         let Some(back) = self.records.back() else { return Err(0) };
         let Ok(behind) = usize::try_from(back.offset - offset) else {
             return Err(self.records.len());
         };
-        // Towards the end there is most often one at each offset.
+        // Near the end there is usually a record at every offset, so try that index first.
         let guess = (self.records.len() - 1).saturating_sub(behind);
         match self.records.get(guess) {
             Some(known) if known.offset == offset => Ok(guess),
@@ -110,14 +112,14 @@ impl Keys {
         }
     }
 
-    /// Those between two offsets, both included.
+    /// Returns the offsets of the unfinished records in `first..=last`.
     pub(super) fn between(&self, first: i64, last: i64) -> Vec<i64> {
         let from = self.place(first).unwrap_or_else(|at| at);
         let those = self.records.range(from..).take_while(|known| known.offset <= last);
         those.filter(|known| !known.is_finished).map(|known| known.offset).collect()
     }
 
-    /// A record is finished; gives the next one of its key.
+    /// Marks a record as finished. Returns the first unfinished record with the same key.
     pub(super) fn finish(&mut self, offset: i64) -> Option<i64> {
         let at = self.place(offset).ok()?;
         let known = &mut self.records[at];
@@ -142,7 +144,7 @@ impl Keys {
         while self.records.front().is_some_and(|front| front.is_finished) {
             self.records.pop_front();
         }
-        // One that waits for long keeps no more than a few times what is needed.
+        // Compact, so that one long-delayed record cannot retain many finished ones.
         if self.records.len() > 4 * self.open {
             self.records.retain(|known| !known.is_finished);
         }

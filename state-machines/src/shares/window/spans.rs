@@ -1,14 +1,14 @@
-//! What has become of records, in spans: those that lie one after the other and are in the same state. A request changes many
-//! of them at once, in one pass.
+//! Stores record states as spans of consecutive records in the same state. A request updates many
+//! spans in one pass.
 
 use super::{SPANS_MAX, State};
 
-/// Records that lie one after the other.
+/// Consecutive records with the same state and delivery count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) first: i64,
     pub(super) last: i64,
-    /// How often they were handed out.
+    /// The delivery count.
     pub(super) count: u16,
     pub(super) state: State,
 }
@@ -23,23 +23,23 @@ impl Span {
     }
 }
 
-/// The first and the last offset of some records.
+/// The first and last offset of a range of records, inclusive.
 pub type Place = (i64, i64);
 
-/// Spans in order, without holes. Neighbours differ.
+/// Spans in offset order, without gaps. Adjacent spans differ in state or delivery count.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Spans {
     all: Vec<Span>,
-    /// How many records somebody may still get, or has.
+    /// The number of records that are acquired or may still be delivered.
     open: i64,
-    /// How few spans there have been since finished ones were last joined.
+    /// The smallest number of spans since finished spans were last merged.
     fewest: usize,
 }
 
-/// Finished spans are joined whenever there are so many more spans than there were.
+/// Finished spans are merged whenever the number of spans has grown by this much.
 const JOIN_EVERY: usize = 64;
 
-/// Adds a span behind the others.
+/// Appends a span, merging it into the last one if they match.
 fn push(all: &mut Vec<Span>, span: Span) {
     match all.last_mut() {
         Some(last) if last.count == span.count && last.state == span.state => last.last = span.last,
@@ -60,7 +60,7 @@ impl Spans {
         self.open
     }
 
-    /// From the one that has `offset` on.
+    /// Returns the spans starting with the one that contains `offset`.
     pub(super) fn from(&self, offset: i64) -> &[Span] {
         &self.all[self.index(offset)..]
     }
@@ -69,16 +69,17 @@ impl Spans {
         self.all.partition_point(|span| span.last < offset)
     }
 
-    /// Adds a span behind the others.
+    /// Appends a span, merging it into the last one if they match.
     pub(super) fn push(&mut self, span: Span) {
         self.open += span.open();
         push(&mut self.all, span);
     }
 
-    /// Changes what lies in `places`, which rise; `change` is told in which of them a span lies.
+    /// Applies `change` to the records in `ranges`, which must be ascending. `change` also receives
+    /// the index of the range.
     pub(super) fn edit(&mut self, places: &[Place], mut change: impl FnMut(usize, &mut Span)) {
         let (Some((first, _)), Some((_, last))) = (places.first(), places.last()) else { return };
-        // With one more on each side: it may be joined.
+        // Include one more span on each side, because it may be merged.
         let from = self.index(*first).saturating_sub(1);
         let to = (self.index(*last) + 2).min(self.all.len());
         let mut edited = Vec::with_capacity(to - from + 2 * places.len());
@@ -110,13 +111,14 @@ impl Spans {
         self.all.splice(from..from, edited);
     }
 
-    /// Forgets those at the front that are finished; gives the offset behind them if there are any.
+    /// Removes the finished spans at the front. Returns the offset after them, if there were any.
     pub(super) fn pass_finished(&mut self) -> Option<i64> {
         let finished = self.all.iter().take_while(|span| span.state.is_finished()).count();
         self.all.drain(..finished).next_back().map(|span| span.last + 1)
     }
 
-    /// Now and then forgets how neighbours were finished. Behind a record that waits, their spans would become ever more.
+    /// Periodically merges adjacent finished spans, dropping the distinction between accepted and
+    /// archived. Otherwise they would accumulate behind a delayed record.
     pub(super) fn join_finished(&mut self) {
         self.fewest = self.fewest.min(self.all.len());
         if self.all.len() < (self.fewest + JOIN_EVERY).min(SPANS_MAX) {
@@ -132,7 +134,7 @@ impl Spans {
         self.fewest = self.all.len();
     }
 
-    /// Forgets what lies at this offset and behind it.
+    /// Removes all records at or after `end`.
     pub(super) fn clip(&mut self, end: i64) {
         self.all.retain_mut(|span| {
             span.last = span.last.min(end - 1);

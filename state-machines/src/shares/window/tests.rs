@@ -1,5 +1,6 @@
-//! Scenarios in text, as for groups: a line that begins with `>` is a command, what follows is all that came of it. And random
-//! lives of a window, held to what members may count on at every step.
+//! Tests of the window. In a scenario file, a line starting with `>` is a command, and the
+//! following lines are its expected output. The `random` module checks the delivery guarantees
+//! after every step of randomized runs.
 
 use std::fmt::Write as _;
 
@@ -24,7 +25,7 @@ fn rules() -> Rules {
     }
 }
 
-/// A window under test, its clock, and the log that it looks at.
+/// The window under test, with its clock and the batches of its log.
 struct Stage {
     window: Window,
     rules: Rules,
@@ -39,7 +40,7 @@ fn range(text: &str) -> (i64, i64) {
 }
 
 fn batch(text: &str) -> Batch {
-    // A marker, or a batch of a transaction that failed, in brackets.
+    // Parentheses mark a transaction marker or a batch of an aborted transaction.
     let plain = text.trim_matches(['(', ')']);
     if let Some((offset, key)) = plain.split_once('=') {
         // A single record and its key.
@@ -113,7 +114,7 @@ impl Stage {
             exactly: rest.get(2) == Some(&"exactly"),
         };
         let Some(from) = self.window.next(&self.rules) else {
-            return self.say("there is no room");
+            return self.say("window is full");
         };
         let batches = self.log.iter().copied().filter(|batch| batch.last >= from);
         let got = self.window.acquire(self.now, &ask, (from, batches), &self.rules);
@@ -159,7 +160,7 @@ impl Stage {
     }
 
     fn say(&mut self, line: &str) {
-        writeln!(self.out, "{line}").expect("text can be appended to");
+        writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 
@@ -208,7 +209,7 @@ fn what_makes_no_sense_changes_nothing() {
         last_offset,
         acknowledge_types: vec![1],
     };
-    // All or nothing: the first would do, the second names it again.
+    // Acknowledgements are atomic: the first batch is valid, but the second overlaps it.
     let twice = [one(0, 4), one(4, 5)];
     assert!(window.acknowledge(Nanos::ZERO, "a", &twice, &rules()).is_err());
     let others = window.acknowledge(Nanos::ZERO, "b", &[one(0, 0)], &rules());
@@ -226,10 +227,10 @@ fn a_little_room_in_a_busy_window_gathers_for_a_moment() {
         window.gathers_until(now + later, wanted, log_end, &rules)
     };
     assert_eq!(gathers(90, 50, 1_000, Duration::ZERO), Some(now + GATHER_MAX));
-    assert_eq!(gathers(90, 50, 1_000, GATHER_MAX), None, "the others are slow");
-    assert_eq!(gathers(90, 10, 1_000, Duration::ZERO), None, "no more is wanted");
-    assert_eq!(gathers(90, 50, 100, Duration::ZERO), None, "there is no more");
-    assert_eq!(gathers(70, 50, 1_000, Duration::ZERO), None, "too much would lie idle");
+    assert_eq!(gathers(90, 50, 1_000, GATHER_MAX), None, "the delay has elapsed");
+    assert_eq!(gathers(90, 10, 1_000, Duration::ZERO), None, "the request can be filled");
+    assert_eq!(gathers(90, 50, 100, Duration::ZERO), None, "the log has no more records");
+    assert_eq!(gathers(70, 50, 1_000, Duration::ZERO), None, "enough capacity is free");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! How a transaction ends: its producer says so, or it has taken too long, or another producer begins.
+//! Ends a transaction: on EndTxn, on timeout, or when a new producer fences the current one.
 
 use protocol::ErrorCode;
 use protocol::mutation::{self, Bug};
@@ -7,14 +7,14 @@ use runtime::Nanos;
 use super::{Action, Asker, EPOCH_EACH, EPOCH_LAST, Facts, NeedsId, Producer, State, Transaction};
 use crate::Now;
 
-/// What a producer says that ends its transaction.
+/// An EndTxn request, as input to the state machine.
 #[derive(Debug, Clone, Copy)]
 pub struct End {
     pub producer: Producer,
     pub committed: bool,
-    /// By which rules: see [`EPOCH_EACH`].
+    /// The client's transaction version; see [`TRANSACTION_V2`].
     pub version: i16,
-    /// When the client has connected.
+    /// When the client's connection was opened.
     pub connected: Nanos,
 }
 
@@ -22,19 +22,20 @@ pub struct End {
 /// is never sent: the broker closes the connection, and a live client retries on a new one.
 pub const STALE_CONNECTION: ErrorCode = ErrorCode::NetworkException;
 
-/// What becomes of the request.
+/// How to handle an EndTxn request.
 enum Verdict {
     Ends,
-    /// It has ended like that already, and the answer was lost.
+    /// The transaction has already ended this way; the request is a retry after a lost response.
     HasEnded,
     Refused(ErrorCode),
 }
 
 impl Transaction {
-    /// The producer ends its transaction. `fresh` is a producer id that nobody has had, if the caller has drawn one.
+    /// Handles an EndTxn request. `new_producer_id` is an unused producer ID, if the caller has
+    /// allocated one.
     ///
     /// # Errors
-    /// One is needed.
+    /// [`NeedsProducerId`] if the producer's epochs are exhausted and no ID was supplied.
     pub fn end(
         &mut self,
         now: Now,
@@ -63,10 +64,10 @@ impl Transaction {
         Ok(())
     }
 
-    /// With an epoch for each transaction the epoch tells which one is meant.
+    /// Validates EndTxn under transaction version 2, where the epoch identifies the transaction.
     fn judge(&self, request: End) -> Verdict {
         let (facts, producer, committed) = (&self.facts, request.producer, request.committed);
-        // The client knows the last epoch of a producer, and not yet the producer after it.
+        // The client retries with the last epoch of its old producer ID, having missed the new ID.
         let ran_out = facts.epoch == 0
             && facts.producer != producer.id
             && facts.previous == producer.id
@@ -83,11 +84,12 @@ impl Transaction {
         };
         match facts.state {
             State::Ongoing if is_current => Verdict::Ends,
-            // The next transaction has to wait for the markers of this one.
+            // The next transaction must wait for this one's markers.
             State::PrepareCommit | State::PrepareAbort if is_current => {
                 Verdict::Refused(ErrorCode::ConcurrentTransactions)
             }
-            // Without records there is nothing to commit. An abort makes sure that none come late.
+            // An empty transaction cannot be committed. An abort bumps the epoch, which fences
+            // delayed batches.
             State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => {
                 match committed {
                     true => Verdict::Refused(ErrorCode::InvalidTxnState),
@@ -133,7 +135,8 @@ impl Transaction {
         }
     }
 
-    /// The open transaction is aborted without its producer, whose epoch counts no more.
+    /// Returns the metadata that aborts the open transaction and fences its producer by bumping the
+    /// epoch.
     pub(super) fn fenced(&self, now: Now, fresh: Option<i64>) -> Result<Facts, NeedsId> {
         self.ended(now, (false, self.facts.version), true, fresh)
     }

@@ -1,4 +1,4 @@
-//! What is known of a transactional id, and the record that says so.
+//! The metadata of a transactional ID, and its `__transaction_state` record.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -8,21 +8,21 @@ use protocol::kafka::transaction_log::{PartitionsSchema, TransactionLogValue};
 
 use super::{EPOCH_EACH, Place, Producer};
 
-/// Where a transactional id stands, with Kafka's numbers.
+/// The state of a transactional ID, with Kafka's numeric values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum State {
-    /// Its producer has no transaction.
+    /// The producer has not started a transaction.
     #[default]
     Empty = 0,
-    /// There is an open one.
+    /// A transaction is open.
     Ongoing = 1,
-    /// It is committed; not every partition knows yet.
+    /// The transaction is committed, and its markers are being written.
     PrepareCommit = 2,
-    /// It is aborted; not every partition knows yet.
+    /// The transaction is aborted, and its markers are being written.
     PrepareAbort = 3,
-    /// The last one was committed.
+    /// The last transaction was committed.
     CompleteCommit = 4,
-    /// The last one was aborted.
+    /// The last transaction was aborted.
     CompleteAbort = 5,
 }
 
@@ -36,7 +36,7 @@ impl State {
         Self::CompleteAbort,
     ];
 
-    /// Kafka's word for it.
+    /// Returns Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -48,7 +48,7 @@ impl State {
         }
     }
 
-    /// Whether the transaction is committed, while markers still have to say so.
+    /// In a Prepare state, returns whether the transaction is committed. Otherwise returns `None`.
     pub const fn verdict(self) -> Option<bool> {
         match self {
             Self::PrepareCommit => Some(true),
@@ -58,29 +58,30 @@ impl State {
     }
 }
 
-/// What is known of a transactional id.
+/// The metadata of a transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     pub state: State,
-    /// Its producer, or -1 if it never had one.
+    /// The producer ID, or -1 if none was ever assigned.
     pub producer: i64,
-    /// The producer's epoch, or -1.
+    /// The producer epoch, or -1.
     pub epoch: i16,
-    /// The epoch that the client knew before, if nobody else has begun since; else -1. Only in memory: a client that repeats
-    /// its request after a start is fenced.
+    /// The epoch before the last bump, or -1 if a new producer has initialized since. Not
+    /// persisted, so a client that retries after a coordinator restart is fenced.
     pub last_epoch: i16,
-    /// The producer before this one, whose epochs ran out, or -1.
+    /// The previous producer ID, whose epochs were exhausted, or -1.
     pub previous: i64,
-    /// The producer of the next transaction if the epochs of this one have run out, else -1.
+    /// The producer ID for the next transaction if the current ID's epochs are exhausted, otherwise
+    /// -1.
     pub next: i64,
-    /// After so long a transaction is aborted.
+    /// The transaction timeout, after which an open transaction is aborted.
     pub timeout_ms: i32,
-    /// By which rules the client ended, or will end, its transaction.
+    /// The client's transaction version (KIP-890).
     pub version: i16,
-    /// What the transaction writes to.
+    /// The partitions of the transaction.
     pub places: BTreeSet<Place>,
     pub updated_ms: i64,
-    /// When the transaction began, or -1.
+    /// When the transaction started, in milliseconds since the Unix epoch, or -1.
     pub started_ms: i64,
 }
 
@@ -103,18 +104,19 @@ impl Default for Facts {
 }
 
 impl Facts {
-    /// When the open transaction has taken too long.
+    /// Returns when the open transaction times out, in milliseconds since the Unix epoch.
     pub fn ends_ms(&self) -> i64 {
         self.started_ms.saturating_add(self.timeout_ms.into())
     }
 
-    /// When the transaction began that is open, or waits for its markers; in milliseconds since 1970, or -1.
+    /// Returns the start time of a transaction that is open or awaiting markers, in milliseconds
+    /// since the Unix epoch; otherwise -1.
     pub fn open_since_ms(&self) -> i64 {
         let is_open = self.state == State::Ongoing || self.state.verdict().is_some();
         if is_open { self.started_ms } else { -1 }
     }
 
-    /// The producer that the client goes on as when the transaction has ended.
+    /// Returns the producer ID and epoch that the client uses after the transaction has ended.
     pub(super) fn successor(&self) -> Producer {
         match self.next {
             -1 => Producer { id: self.producer, epoch: self.epoch },
@@ -122,7 +124,7 @@ impl Facts {
         }
     }
 
-    /// The same when every partition has its marker.
+    /// Returns the metadata that applies once every partition has its marker.
     pub(super) fn completed(&self, now_ms: i64) -> Self {
         let Producer { id, epoch } = self.successor();
         let is_other = id != self.producer;
@@ -141,7 +143,7 @@ impl Facts {
         }
     }
 
-    /// What is written of it.
+    /// Encodes the value of the ID's record.
     pub(super) fn value(&self) -> Vec<u8> {
         let mut topics: Vec<PartitionsSchema<'_>> = Vec::new();
         for (topic, index) in &self.places {
@@ -155,7 +157,7 @@ impl Facts {
             producer_epoch: self.epoch,
             transaction_timeout_ms: self.timeout_ms,
             transaction_status: self.state as i8,
-            // As Kafka has it: nothing before the first transaction.
+            // As in Kafka, the partition list is null before the first transaction.
             transaction_partitions: (self.state != State::Empty).then_some(topics),
             transaction_last_update_timestamp_ms: self.updated_ms,
             transaction_start_timestamp_ms: self.started_ms,
@@ -165,11 +167,12 @@ impl Facts {
             next_producer_epoch: -1,
         };
         let mut bytes = Vec::new();
-        value.write(&mut bytes).expect("names that a request carried");
+        value.write(&mut bytes).expect("topic names from a request fit a record");
         bytes
     }
 
-    /// What a record says; nothing if it names a state that this build does not know.
+    /// Converts from a record value. Returns `None` if the record has a state that this release
+    /// does not support.
     pub fn of(value: &TransactionLogValue<'_>) -> Option<Self> {
         let state = State::ALL.into_iter().find(|it| *it as i8 == value.transaction_status)?;
         let mut places = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! A producer begins with a transactional id: whoever had it before is fenced.
+//! InitProducerId handling, which fences any previous producer with the same transactional ID.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +7,22 @@ use protocol::ErrorCode;
 use super::{Action, Asker, EPOCH_LAST, Facts, NeedsId, Producer, State, Transaction};
 use crate::Now;
 
-/// What a producer says that begins.
+/// An InitProducerId request, as input to the state machine.
 #[derive(Debug, Clone, Copy)]
 pub struct Init {
-    /// After so long its transactions are to be aborted.
+    /// The transaction timeout that the producer requests.
     pub timeout_ms: i32,
-    /// Who it was, if it goes on after an error (KIP-360).
+    /// The producer's current ID and epoch, if it is recovering from an error (KIP-360).
     pub known: Option<Producer>,
 }
 
 impl Transaction {
-    /// A producer begins. `fresh` is a producer id that nobody has had, if the caller has drawn one.
+    /// Handles an InitProducerId request. `new_producer_id` is an unused producer ID, if the caller
+    /// has allocated one.
     ///
     /// # Errors
-    /// One is needed.
+    /// [`NeedsProducerId`] if the transactional ID is new or its epochs are exhausted, and no ID
+    /// was supplied.
     pub fn init(
         &mut self,
         now: Now,
@@ -37,7 +39,8 @@ impl Transaction {
             match self.facts.state {
                 State::PrepareCommit | State::PrepareAbort => ErrorCode::ConcurrentTransactions,
                 State::Ongoing => {
-                    // The client comes again, and finds it aborted.
+                    // Abort the open transaction first. The client retries after
+                    // `ConcurrentTransactions`.
                     let current = Producer { id: self.facts.producer, epoch: self.facts.epoch };
                     let next = match request.known == Some(current) {
                         true => self.aborted_recoverably(now, fresh)?,
@@ -63,7 +66,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether a producer that says who it was can be the one that is known here. Its epoch is looked at later.
+    /// Whether the producer ID in the request, if any, belongs to this transactional ID. The epoch
+    /// is validated later.
     fn knows(&self, known: Option<Producer>) -> bool {
         let facts = &self.facts;
         known.is_none_or(|it| {
@@ -73,7 +77,8 @@ impl Transaction {
         })
     }
 
-    /// The next epoch, or another producer if there is none; nothing if somebody else has begun since.
+    /// Returns the metadata with the next epoch, or with a new producer ID if the epochs are
+    /// exhausted. Returns `None` if the requesting producer has been fenced.
     fn renewed(
         &self,
         now: Now,
@@ -105,7 +110,7 @@ impl Transaction {
         (next.epoch, next.last_epoch) = match known {
             None => (facts.epoch + 1, -1),
             Some(epoch) if epoch == facts.epoch => (facts.epoch + 1, facts.epoch),
-            // It asks again because the answer was lost.
+            // The request is a retry after a lost response.
             Some(epoch) if epoch == facts.last_epoch => (facts.epoch, facts.last_epoch),
             Some(_) => return Ok(None),
         };

@@ -1,5 +1,6 @@
-//! Scenarios in text, as for groups: a line that begins with `>` is a command, what follows is all that came of it. And
-//! Kafka's table of how transactions end, line by line.
+//! Tests of the transaction state machine. In a scenario file, a line starting with `>` is a
+//! command, and the following lines are its expected output. A further test checks each row of
+//! Kafka's EndTxn state table.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,14 +14,14 @@ use runtime::Nanos;
 use super::*;
 use crate::scenario::scenarios;
 
-/// A transactional id under test, its clock, and names for those who wait.
+/// The transactional ID under test, its clock, and the name of each pending request.
 struct Stage {
     transaction: Transaction,
     now_ms: i64,
     askers: BTreeMap<Asker, String>,
-    /// The next producer id that nobody has had.
+    /// The next unused producer ID.
     fresh: i64,
-    /// The newest value that is on disk, and the one on its way.
+    /// The last committed record value, and the value being written.
     values: (Option<Vec<u8>>, Option<Vec<u8>>),
     out: String,
 }
@@ -59,7 +60,7 @@ impl Stage {
         Now { at: Nanos::ZERO, wall_ms: self.now_ms }
     }
 
-    /// Does something that may need a producer id.
+    /// Runs `operation`, allocating a producer ID and retrying if it needs one.
     fn with_id(
         &mut self,
         mut ask: impl FnMut(&mut Transaction, Now, Option<i64>) -> Result<(), NeedsId>,
@@ -128,7 +129,7 @@ impl Stage {
             "restart" => {
                 let value = self.values.0.as_ref().expect("something was written");
                 let value = TransactionLogValue::read(value).expect("our own record");
-                let facts = Facts::of(&value).expect("a state that we know");
+                let facts = Facts::of(&value).expect("a known state");
                 self.transaction = Transaction::restore(facts);
                 self.transaction.resume(self.now(), out);
             }
@@ -155,11 +156,11 @@ impl Stage {
                 Action::Tell(asker, answer) => {
                     let who = self.askers.get_mut(&asker).map(std::mem::take);
                     let who = who.filter(|who| !who.is_empty());
-                    format!("{}: {}", who.as_deref().unwrap_or("TOLD TWICE"), said(&answer))
+                    format!("{}: {}", who.as_deref().unwrap_or("DUPLICATE RESPONSE"), said(&answer))
                 }
                 Action::Write(value) => {
                     let read = TransactionLogValue::read(&value).expect("our own record");
-                    let facts = Facts::of(&read).expect("a state that we know");
+                    let facts = Facts::of(&read).expect("a known state");
                     let next = if facts.next < 0 {
                         String::new()
                     } else {
@@ -179,7 +180,7 @@ impl Stage {
     }
 
     fn say(&mut self, line: &str) {
-        writeln!(self.out, "{line}").expect("text can be appended to");
+        writeln!(self.out, "{line}").expect("writing to a String cannot fail");
     }
 }
 
@@ -196,13 +197,13 @@ scenarios! {
     version_1_recovers_after_an_abort
 }
 
-/// An id in a state, whose producer is 7 in epoch 5.
+/// Builds a transactional ID in `state`, with producer ID 7 and epoch 5.
 fn standing(state: State) -> Transaction {
     let facts = Facts { state, producer: 7, epoch: 5, timeout_ms: 60_000, ..Facts::default() };
     Transaction::restore(facts)
 }
 
-/// What a producer is told that ends a transaction, and whether the epoch rises.
+/// Sends EndTxn, and returns the response's error code and whether the epoch was bumped.
 fn ended(state: State, epoch: i16, committed: bool, version: i16) -> (ErrorCode, bool) {
     let mut transaction = standing(state);
     let (mut out, now) = (Vec::new(), Now { at: Nanos::ZERO, wall_ms: 1 });
@@ -214,7 +215,7 @@ fn ended(state: State, epoch: i16, committed: bool, version: i16) -> (ErrorCode,
         out.clear();
         transaction.written(now, Ok(()), &mut out);
     }
-    let Some(Action::Tell(0, answer)) = out.first() else { panic!("no answer: {out:?}") };
+    let Some(Action::Tell(0, answer)) = out.first() else { panic!("no response: {out:?}") };
     let rises = transaction.facts().epoch == 6;
     assert_eq!(rises, begun && version >= 2, "{state:?} {epoch} {committed}");
     (answer.err().unwrap_or(ErrorCode::None), rises)
@@ -225,7 +226,8 @@ fn transactions_end_as_in_kafkas_table() {
     use ErrorCode::ProducerFenced as Fenced;
     use ErrorCode::{ConcurrentTransactions as Wait, InvalidTxnState as Wrong, None as Fine};
     use State::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
-    // KIP-890: abort of the epoch before and of the current one, commit of the epoch before and of the current one.
+    // KIP-890. Columns: abort with the previous and the current epoch, then commit with the
+    // previous and the current epoch.
     for (state, expected) in [
         (Empty, [(Fenced, false), (Fine, true), (Fenced, false), (Wrong, false)]),
         (CompleteAbort, [(Fine, false), (Fine, true), (Wrong, false), (Wrong, false)]),
@@ -237,9 +239,9 @@ fn transactions_end_as_in_kafkas_table() {
         let requests = [(4, false), (5, false), (4, true), (5, true)];
         let told = requests.map(|(epoch, committed)| ended(state, epoch, committed, 2));
         assert_eq!(told, expected, "{state:?}");
-        assert_eq!(ended(state, 3, true, 2).0, Fenced, "{state:?}, long ago");
+        assert_eq!(ended(state, 3, true, 2).0, Fenced, "{state:?}, stale epoch");
     }
-    // Before KIP-890: abort, commit, and any with another epoch.
+    // Before KIP-890: the results of abort and commit. Any other epoch is fenced.
     for (state, abort, commit) in [
         (Empty, Wrong, Wrong),
         (Ongoing, Fine, Fine),

@@ -1,4 +1,4 @@
-//! When a pass is due, how far it goes, and what is joined.
+//! Tests of compaction planning: when a pass is due, its range, and segment grouping.
 
 use protocol::ids::{PartitionIndex, TopicId, TopicPartition};
 
@@ -6,7 +6,7 @@ use super::*;
 
 const NOW: i64 = 1_000_000;
 
-/// Segments of ten offsets and these lengths; the last is active.
+/// A log with segments of the given lengths and ten offsets each. The last segment is active.
 fn log(lengths: &[u32]) -> LogState {
     let index = PartitionIndex::new(0).unwrap();
     let mut state = LogState::new(1, TopicPartition { topic: TopicId::new([1; 16]), index }, 0, 0);
@@ -51,7 +51,7 @@ fn what_is_clean_young_or_not_durable_waits() {
         (0, 9, 0, forever, NOW, None),
         (0, 40, 2001, forever, 4000, Some((20, 0, 300, false))),
         (0, 40, 10_000, forever, 4000, None),
-        // The lag is about records that are not compacted yet.
+        // The minimum lag applies only to dirty records.
         (20, 40, 1002, forever, 4000, None),
         (20, 40, 1001, forever, 4000, Some((30, 300, 300, false))),
         (0, 40, 0, 999, 1000, Some((30, 0, 600, true))),
@@ -75,7 +75,7 @@ fn a_pass_is_due_when_the_ratio_is_passed_or_time_is_up() {
         dirty_bytes,
         overdue,
     };
-    // clean │ dirty │ overdue │ least ratio │ due
+    // clean │ dirty │ overdue │ min dirty ratio │ due
     let cases = [
         (50, 50, false, 0.5, false),
         (49, 51, false, 0.5, true),
@@ -115,7 +115,7 @@ fn neighbours_are_joined_up_to_the_size_of_a_segment() {
     assert_eq!(lengths(&[10, 20, 30, 40], 59), [vec![10, 20], vec![30], vec![40]]);
     assert_eq!(lengths(&[100, 20, 30, 100], 60), [vec![100], vec![20, 30], vec![100]]);
     assert_eq!(lengths(&[], 60), Vec::<Vec<u32>>::new());
-    // Offsets of a segment are counted in 31 bits.
+    // Relative offsets within a segment must fit in 31 bits.
     let mut far: Vec<_> = log(&[10, 20]).segments.into_iter().collect();
     far[1].base = i64::from(i32::MAX) - 5;
     far[1].end = i64::from(i32::MAX) + 1;

@@ -1,11 +1,11 @@
-//! Torn tail or corruption: the cases by name.
+//! Tests that distinguish torn tails from corruption.
 
 use super::*;
 use crate::journal::group::GroupHeader;
 
 const FILE: u64 = 16 * 4096;
 
-/// A journal under construction, one block per group.
+/// Builds a ring scan with one block per group.
 struct Ring {
     scan: RingScan,
     next: Anchor,
@@ -18,7 +18,7 @@ impl Ring {
         Self { scan: RingScan::default(), next, incarnation: 1 }
     }
 
-    /// Appends a group that knows `durable` to be synced.
+    /// Appends a group whose `durable_upto` is `durable`.
     fn push(&mut self, durable: u64) -> Found {
         let position = self.next.position;
         let header = GroupHeader {
@@ -89,7 +89,7 @@ fn a_group_may_leave_the_rest_of_a_generation_unused() {
     ring.next.position = FILE;
     ring.push(4096);
     assert_eq!(ring.sequences(), [1, 2]);
-    // But not a whole generation.
+    // Skipping a whole generation is not allowed.
     ring.next.position = 3 * FILE;
     ring.push(4096);
     assert_eq!(ring.sequences(), [1, 2]);
@@ -97,7 +97,7 @@ fn a_group_may_leave_the_rest_of_a_generation_unused() {
 
 #[test]
 fn a_hole_above_the_durable_mark_is_a_torn_tail() {
-    // Three groups were in flight; the first of them did not make it, the others did.
+    // Three groups were in flight. The first was lost and the other two were written.
     let mut ring = Ring::new();
     for durable in [0, 4096, 4096 * 2, 4096 * 2, 4096 * 2] {
         ring.push(durable);
@@ -149,7 +149,7 @@ fn an_abandoned_tail_is_void_after_the_next_incarnation() {
     ring.push(4096);
     ring.push(4096);
     ring.push(4096);
-    // Groups 2 torn; 3 and 4 whole. The broker comes back and writes at the fork.
+    // Group 2 is torn; 3 and 4 are intact. The broker restarts and writes at the fork.
     ring.scan.groups.retain(|found| found.header.sequence != 2);
     (ring.next, ring.incarnation) = (fork, 2);
     ring.push(4096);
@@ -158,7 +158,7 @@ fn an_abandoned_tail_is_void_after_the_next_incarnation() {
     assert_eq!(chain.groups[1].header.incarnation, 2);
     assert_eq!(chain.incarnation, 2);
     assert_eq!(chain.end, ring.next);
-    // Even when the newer groups have reached the sequence of the abandoned ones.
+    // This also holds once the new groups reach the sequence numbers of the abandoned ones.
     ring.push(2 * 4096);
     assert_eq!(ring.decide().groups.len(), 3);
     assert!(ring.decide().groups[1..].iter().all(|it| it.header.incarnation == 2));
@@ -214,7 +214,8 @@ fn a_link_that_does_not_fit_below_the_mark_is_a_discontinuity() {
 
 #[test]
 fn of_two_groups_that_continue_the_chain_the_newer_incarnation_counts() {
-    // The extents of group 3 did not hold: the next start went on in the next generation.
+    // The extents of group 3 were corrupt, so the next incarnation continued in the next
+    // generation.
     let mut ring = Ring::new();
     for durable in [0, 4096, 4096 * 2] {
         ring.push(durable);

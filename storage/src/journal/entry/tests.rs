@@ -1,4 +1,4 @@
-//! Every entry survives its encoding; no byte string makes the decoder panic.
+//! Tests of journal entry encoding: round trips, and decoding of arbitrary bytes.
 
 use proptest::prelude::*;
 
@@ -51,7 +51,7 @@ fn an_unknown_kind_ends_the_reading() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(kind in 0u8..20, bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn entry_decoder_never_panics(kind in 0u8..20, bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         let mut out = Vec::new();
         put_header(&mut out, kind, 1, bytes.len());
         out.extend_from_slice(&bytes);

@@ -1,4 +1,4 @@
-//! Group headers: what is written is read, what is damaged is not.
+//! Tests of group header encoding and corruption detection.
 
 use super::*;
 
@@ -44,7 +44,7 @@ fn a_flipped_bit_anywhere_is_seen() {
 
 #[test]
 fn a_zero_checksum_in_a_header_is_damage_not_the_end() {
-    // Only a wholly zero header ends a log: one whose checksum field is zero is a damaged group.
+    // Only an all-zero header marks the end. A header with just a zero checksum is a damaged group.
     let (_, mut group) = sealed(4096, &[1; 100]);
     group[8..16].fill(0);
     assert_eq!(GroupHeader::parse(&[5; 16], &group), Err(NoGroup::Damaged));

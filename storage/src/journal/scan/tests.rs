@@ -1,4 +1,4 @@
-//! What a ring file's blocks are taken for.
+//! Tests of how the blocks of a ring file are classified.
 
 use super::*;
 use crate::journal::group::group_blocks;
@@ -29,10 +29,10 @@ fn every_block_is_looked_at() {
     let mut file = vec![0u8; 16 * 4096];
     put(&mut file, 4096, 16 * 4096 + 4096, 2);
     put(&mut file, 5 * 4096, 5 * 4096, 2);
-    // In the wrong place, and in the wrong file.
+    // One group at the wrong position and one in the wrong file.
     put(&mut file, 8 * 4096, 9 * 4096, 2);
     put(&mut file, 11 * 4096, 11 * 4096, 1);
-    // Damaged.
+    // A group with a corrupt payload.
     put(&mut file, 13 * 4096, 13 * 4096, 2);
     file[14 * 4096] ^= 1;
     let mut scan = RingScan::default();

@@ -1,4 +1,4 @@
-//! The newest intact copy wins; damage and other versions are told apart.
+//! Tests of superblock selection, and of distinguishing corruption from other versions.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What was read from segments lately.
+//! A cache of recently read regions and index pages, and read-ahead bookkeeping.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,11 +15,11 @@ use crate::segment::index::{IndexEntry, IndexPage};
 pub(crate) struct Regions {
     pub(crate) log: u32,
     pub(crate) base: i64,
-    /// Where the first one starts.
+    /// Byte position where the first region starts.
     pub(crate) start: u32,
-    /// Where the last one ends.
+    /// Byte position where the last region ends.
     pub(crate) end: u32,
-    /// The offset after the last one.
+    /// The offset after the last region.
     pub(crate) end_offset: i64,
     pub(crate) entries: Vec<IndexEntry>,
     pub(crate) block: ReadBlock,
@@ -38,31 +38,32 @@ impl Source for Regions {
     }
 }
 
-/// What was read lately: the blocks that readers go on from, and index pages.
+/// LRU caches of regions and index pages, and the state of read-ahead.
 #[derive(Default)]
 pub(crate) struct ReadCache {
     regions: RefCell<VecDeque<Rc<Regions>>>,
     pages: RefCell<VecDeque<(u32, Rc<IndexPage>)>>,
-    /// Logs that were read from disk, and where their readers will go on.
+    /// Recent disk readers, as (log id, next offset), to detect sequential reads.
     readers: RefCell<VecDeque<(u32, i64)>>,
-    /// What is being read ahead.
+    /// Read-aheads in flight.
     coming: RefCell<Vec<Coming>>,
 }
 
-/// Regions of a log on their way from the disk before anybody asked.
+/// A read-ahead in flight.
 struct Coming {
     log: u32,
     from: i64,
     here: Rc<Notify>,
 }
 
-/// Blocks of regions kept: one for each reader that is catching up, as long as there are few.
+/// Maximum cached reads. Enough for one per lagging reader, as long as there are few.
 const REGIONS_KEPT: usize = 16;
-/// Readers remembered.
+/// Maximum number of readers tracked for read-ahead.
 const READERS_KEPT: usize = 64;
-/// Logs that are read ahead at once: what comes must not push out what just came.
+/// Maximum concurrent read-aheads. Limited so that new ones do not evict those that were not
+/// consumed yet.
 const COMING_MAX: usize = REGIONS_KEPT / 2;
-/// Index pages kept.
+/// Maximum number of cached index pages.
 const PAGES_KEPT: usize = 256;
 
 impl ReadCache {
@@ -85,7 +86,7 @@ impl ReadCache {
         }
     }
 
-    /// Notes that somebody read a log from `from` to `next`; tells whether he had come that far before.
+    /// Records a read of `log` from `from` to `next`. Returns whether it continues an earlier read.
     pub(super) fn goes_on(&self, log: u32, from: i64, next: i64) -> bool {
         let mut readers = self.readers.borrow_mut();
         let known = readers.iter().rposition(|it| *it == (log, from));
@@ -98,7 +99,8 @@ impl ReadCache {
         known.is_some()
     }
 
-    /// Whether a log may be read ahead from `from` on. If so, [`Self::is_here`] must follow.
+    /// Registers a read-ahead of `log` at `from`, if one is allowed. If it returns true,
+    /// [`Self::finish_prefetch`] must follow.
     pub(super) fn comes(&self, log: u32, from: i64) -> bool {
         let mut coming = self.coming.borrow_mut();
         if coming.len() >= COMING_MAX || coming.iter().any(|it| it.log == log) {
@@ -108,7 +110,7 @@ impl ReadCache {
         true
     }
 
-    /// What was read ahead of a log is kept, or could not be read.
+    /// Marks the read-ahead of `log` as finished, successfully or not, and wakes its waiters.
     pub(super) fn is_here(&self, log: u32) {
         let mut coming = self.coming.borrow_mut();
         if let Some(at) = coming.iter().position(|it| it.log == log) {
@@ -116,7 +118,7 @@ impl ReadCache {
         }
     }
 
-    /// Waits for what is read ahead of a log from `from` on. Whether anything was.
+    /// Waits for a read-ahead of `log` at `from`. Returns whether there was one.
     pub(super) async fn await_coming(&self, log: u32, from: i64) -> bool {
         let here = {
             let coming = self.coming.borrow();
@@ -133,7 +135,7 @@ impl ReadCache {
         let same = |it: &(u32, Rc<IndexPage>)| {
             it.0 == log && it.1.identity.base == base && it.1.number == number
         };
-        // The newest are looked for most.
+        // Search from the back, because recent pages are the most likely hits.
         let at = kept.iter().rposition(same)?;
         let found = kept.remove(at)?;
         kept.push_back(found.clone());
@@ -148,7 +150,7 @@ impl ReadCache {
         }
     }
 
-    /// Forgets what is known of a log.
+    /// Evicts all cached regions and index pages of a log.
     pub(crate) fn forget(&self, log: u32) {
         self.regions.borrow_mut().retain(|it| it.log != log);
         self.pages.borrow_mut().retain(|it| it.0 != log);

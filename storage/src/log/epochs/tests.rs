@@ -1,4 +1,4 @@
-//! Epoch ends as OffsetForLeaderEpoch defines them.
+//! Tests of epoch end offsets, as OffsetForLeaderEpoch defines them.
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn trimming_keeps_the_epoch_in_force() {
 fn cutting_forgets_who_wrote_behind() {
     let mut it = epochs();
     assert_eq!(it.last_written(33), Some(7));
-    // The last one began there and wrote nothing.
+    // Epoch 7 starts at offset 20 and has no records below it.
     assert_eq!(it.last_written(20), Some(4));
     it.truncate(10);
     assert_eq!((it.pairs(), it.last_written(10)), (&[(2, 0)][..], Some(2)));

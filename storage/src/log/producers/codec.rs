@@ -1,5 +1,5 @@
-//! Producers as bytes: in a partition's record (`docs/format.md` 4.2), and on the way from a leader to a
-//! copy that begins behind what they wrote (`docs/native-protocol.md`).
+//! Encoding of producer state, used in partition records (`docs/format.md` 4.2) and in the snapshot
+//! that a leader sends to a replica that starts at a later offset (`docs/native-protocol.md`).
 
 use protocol::crc::crc32c;
 
@@ -7,17 +7,17 @@ use super::{ProducedBatch, Producer, Producers};
 use crate::bytes::{Decoder, Encode, Short};
 use crate::limits::PRODUCER_BATCHES;
 
-/// Of what travels; a reader that does not know it goes without.
+/// Version of the snapshot sent to replicas. A replica ignores a snapshot with an unknown version.
 const VERSION: u32 = 1;
 const PRODUCER_BYTES: usize = 24;
 const BATCH_BYTES: usize = 32;
 
-/// What one producer takes in a list.
+/// Encoded size of one producer.
 pub(super) fn bytes_of(producer: &Producer) -> usize {
     PRODUCER_BYTES + producer.batches().len() * BATCH_BYTES
 }
 
-/// Appends the list.
+/// Appends the encoded producer list to `out`.
 pub(crate) fn encode(out: &mut Vec<u8>, producers: &Producers) {
     out.put_count(producers.len());
     for (id, producer) in producers.iter() {
@@ -36,7 +36,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, producers: &Producers) {
     }
 }
 
-/// Takes a list off the front.
+/// Decodes a producer list from the front of `fields`.
 pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Producers, Short> {
     let mut producers = Producers::default();
     for _ in 0..fields.count(PRODUCER_BYTES)? {
@@ -61,7 +61,8 @@ pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Producers, Short> {
     Ok(producers)
 }
 
-/// The list with its checksum and version in front, or nothing if it is empty.
+/// Encodes a snapshot for a replica: checksum, version and producer list. Empty if there are no
+/// producers.
 pub(crate) fn seal(producers: &Producers) -> Vec<u8> {
     if producers.len() == 0 {
         return Vec::new();
@@ -74,7 +75,8 @@ pub(crate) fn seal(producers: &Producers) -> Vec<u8> {
     sealed
 }
 
-/// Reads what [`seal`] gave; `None` if it is damaged or of another version.
+/// Decodes the output of [`encode_snapshot`]. Returns `None` if it is corrupt or has another
+/// version.
 pub(crate) fn unseal(sealed: &[u8]) -> Option<Producers> {
     if sealed.is_empty() {
         return Some(Producers::default());
@@ -85,7 +87,7 @@ pub(crate) fn unseal(sealed: &[u8]) -> Option<Producers> {
         return None;
     }
     let producers = decode(&mut fields).ok()?;
-    // -1 stands for one of which only the sequence number is known.
+    // An offset of -1 marks a placeholder batch, of which only the sequence number is known.
     let fits = |it: &ProducedBatch| it.base >= -1 && it.base <= it.last && it.last < i64::MAX;
     let is_sound = producers.iter().all(|(_, producer)| producer.batches().iter().all(fits));
     (fields.is_empty() && is_sound).then_some(producers)

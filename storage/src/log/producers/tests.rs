@@ -1,4 +1,4 @@
-//! Idempotence, case by case.
+//! Tests of producer sequence validation and duplicate detection.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn the_last_five_batches_are_recognised() {
         assert_eq!(batch.base, i64::from(n) * 10);
     }
     assert_eq!(producers.admit(&stamp(0, 2, 3)), Err(Refusal::OutOfOrder { expected: 14 }));
-    // The same start with another length is no duplicate.
+    // A batch with the same first sequence but another length is not a duplicate.
     assert_eq!(producers.admit(&stamp(0, 12, 12)), Err(Refusal::OutOfOrder { expected: 14 }));
     assert_eq!(producers.admit(&stamp(0, 15, 15)), Err(Refusal::OutOfOrder { expected: 14 }));
 }
@@ -52,7 +52,7 @@ fn a_producer_that_is_unknown_goes_on_with_any_number_and_is_known_from_there() 
     assert_eq!(producers.expire(100, |_| false), 0);
     assert_eq!(producers.expire(101, |_| true), 0);
     assert_eq!(producers.expire(101, |_| false), 1);
-    // Even an older epoch: nobody knows of a newer one.
+    // After expiry, even an older epoch is accepted.
     append(&mut producers, &stamp(2, 70, 71), 5);
     let again = producers.admit(&stamp(2, 70, 71));
     assert!(matches!(again, Ok(Admission::Duplicate(batch)) if batch.base == 5), "{again:?}");
@@ -79,7 +79,7 @@ fn a_copy_is_told_what_it_cannot_read() {
             producers.note(&stamp, batch, 100 + i64::from(base));
         }
     }
-    // Nothing of it is left, yet its epoch is.
+    // A producer with no batches left still has its epoch.
     producers.insert(4, Producer::new(7, 50));
     let told = producers.before(5, usize::MAX);
     let seen: Vec<_> = told.iter().map(|(id, it)| (id, it.epoch, it.batches().len())).collect();
@@ -87,7 +87,7 @@ fn a_copy_is_told_what_it_cannot_read() {
     assert_eq!(codec::unseal(&codec::seal(&told)), Some(told.clone()));
     assert_eq!(codec::unseal(&codec::seal(&Producers::default())), Some(Producers::default()));
 
-    // Those that were heard last, if not all fit.
+    // If not all producers fit, the most recently active ones are kept.
     let some = producers.before(5, codec::bytes_of(&told.0[&1]) + codec::bytes_of(&told.0[&2]));
     assert_eq!(some.iter().map(|(id, _)| id).collect::<Vec<_>>(), [1, 2]);
 
@@ -107,13 +107,13 @@ fn what_is_cut_off_may_come_again() {
     let again = producers.admit(&stamp(0, 6, 7));
     assert!(matches!(again, Ok(Admission::Duplicate(batch)) if batch.base == 30), "{again:?}");
     append(&mut producers, &stamp(0, 8, 9), 40);
-    // All that is remembered goes; the number that comes next is still known.
+    // Even after all retained batches are truncated, the next sequence is still known.
     producers.truncate(20);
     let (_, producer) = producers.iter().next().expect("one is known");
     assert_eq!(producer.batches().last().map(|it| it.last_sequence), Some(3));
     assert_eq!(producers.admit(&stamp(0, 5, 5)), Err(Refusal::OutOfOrder { expected: 4 }));
     append(&mut producers, &stamp(0, 4, 5), 20);
-    // A producer that began in what was cut off begins again.
+    // A producer whose first batch was truncated restarts at sequence 0.
     let mut producers = Producers::default();
     append(&mut producers, &stamp(2, 0, 0), 5);
     producers.truncate(5);

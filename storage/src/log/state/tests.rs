@@ -1,4 +1,4 @@
-//! State that grows by batches, and quarantine arithmetic.
+//! Property tests of quarantined ranges and region checksums.
 
 use proptest::prelude::*;
 use protocol::crc::crc32c;
@@ -16,7 +16,7 @@ fn state() -> LogState {
 
 proptest! {
     #[test]
-    fn quarantine_is_the_union(ranges in prop::collection::vec((0i64..60, 1i64..9), 0..12)) {
+    fn quarantined_ranges_are_merged(ranges in prop::collection::vec((0i64..60, 1i64..9), 0..12)) {
         let mut it = state();
         for (start, length) in &ranges {
             it.quarantine(*start..start + length);

@@ -1,9 +1,10 @@
-//! Transactions as bytes, in a partition's record (`docs/format.md` 4.2).
+//! Encoding of transaction state in a partition record (`docs/format.md` 4.2).
 
 use super::{Aborted, Ended, Open, Transactions};
 use crate::bytes::{Decoder, Encode, Short};
 
-/// Appends the four lists, or nothing if all are empty: so a log without transactions has the record it always had.
+/// Appends the four lists. Writes nothing if all are empty, so that the record of a log without
+/// transactions keeps its original format.
 pub(crate) fn encode(out: &mut Vec<u8>, transactions: &Transactions) {
     if transactions.is_empty() {
         return;
@@ -31,7 +32,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, transactions: &Transactions) {
     }
 }
 
-/// Reads what [`encode`] wrote; nothing if nothing is left.
+/// Decodes the output of [`encode`]. Empty input means no transaction state.
 pub(crate) fn decode(fields: &mut Decoder<'_>) -> Result<Transactions, Short> {
     let mut transactions = Transactions::default();
     if fields.is_empty() {

@@ -1,4 +1,4 @@
-//! What is remembered of transactions, against what a log says that is read from its beginning.
+//! Compares the incremental transaction state with a model that scans the whole log.
 
 use super::*;
 
@@ -11,8 +11,8 @@ enum Entry {
     Marker(i64, bool),
 }
 
-/// What a log of these entries comes to: where the first transaction begins that has no marker below `settled`, and each
-/// aborted one by producer and marker.
+/// Scans `log`. Returns the first offset of the earliest transaction without a marker below
+/// `settled`, and the aborted transactions as (producer, first offset, marker offset).
 fn read(log: &[Entry], settled: usize) -> (Option<i64>, Vec<(i64, i64, i64)>) {
     let mut open: BTreeMap<i64, i64> = BTreeMap::new();
     let (mut aborted, mut undecided) = (Vec::new(), Vec::new());
@@ -104,5 +104,5 @@ fn it_is_what_the_log_says_also_when_that_is_cut_back() {
             assert_eq!(read, Ok(transactions.clone()));
         }
     }
-    assert!(cut_markers > 1_000 && seen > 1_000, "{cut_markers} markers cut off, {seen} seen");
+    assert!(cut_markers > 1_000 && seen > 1_000, "{cut_markers} markers truncated, {seen} seen");
 }

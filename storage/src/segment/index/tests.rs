@@ -1,4 +1,4 @@
-//! Index pages: round trip, damage, strangers.
+//! Tests of index pages: round trips, corruption and pages of other segments.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Walking over padding of every width.
+//! Tests of iterating over batches with padding of every length.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn batches_back_to_back_from_offset_zero() {
     let bytes = [batch(0, 70), batch(1, 5000), batch(2, 61)].concat();
     let found: Vec<_> = Walk::new(&bytes, 0, 0).map(|it| (it.position, it.bytes.len())).collect();
     assert_eq!(found, [(0, 70), (70, 5000), (5070, 61)]);
-    // A batch that is cut off is not handed out.
+    // A truncated batch is not returned.
     assert_eq!(Walk::new(&bytes[..5000], 0, 0).count(), 1);
     assert_eq!(Walk::new(&[0; 9000], 0, 0).count(), 0);
 }

@@ -1,4 +1,4 @@
-//! What each journal entry does to the state.
+//! Applies each kind of journal entry to the log state.
 
 use std::ops::Range;
 
@@ -19,10 +19,10 @@ use crate::segment::walk::{Walk, batch_bytes};
 use crate::store::Inner;
 use crate::store::report::RecoveryReport;
 
-/// Log bytes between index entries until the topic's setting is known.
+/// Index interval used during replay, when the topic's configuration is not yet available.
 const INDEX_INTERVAL: u32 = 4096;
 
-/// What an extent entry says besides its run.
+/// The fields of an `Extent` entry other than its run.
 struct Placed<'a> {
     write_start: u32,
     start: u32,
@@ -30,7 +30,7 @@ struct Placed<'a> {
     headers: &'a [u8],
 }
 
-/// What a bytes entry says besides its run.
+/// The fields of a `Bytes` entry other than its run.
 struct Carried<'a> {
     position: u32,
     kind: Carriage,
@@ -120,7 +120,7 @@ impl Replay {
         }
     }
 
-    /// Runs `change` unless the checkpoint reflects the entry already.
+    /// Runs `change` unless the checkpoint already reflects the entry.
     fn full(&self, id: u32, at: At, change: impl FnOnce(&Log, &Inner)) {
         if self.is_reflected(id, at) {
             return;
@@ -138,7 +138,7 @@ impl Replay {
         self.as_of.get(&id).is_some_and(|as_of| at.sequence < *as_of)
     }
 
-    /// A segment in the place of others, whose files may still be there.
+    /// Replays a `Swap`. The files of the replaced segments may still exist.
     fn swap(&mut self, id: u32, at: At, bases: Range<i64>, segment: &[u8]) {
         if self.is_reflected(id, at) {
             return;
@@ -150,8 +150,9 @@ impl Replay {
         self.outcome.obsolete.push((log, names));
     }
 
-    /// A log is cut back. All that it had was in segments by then: what replay has put into memory of
-    /// it so far is either there or void, even if the checkpoint reflects the cut already.
+    /// Replays a `Truncate`. The log was fully flushed at that point, so everything replayed into
+    /// memory so far is either in a segment or discarded. This holds even if the checkpoint already
+    /// reflects the truncation.
     fn truncate(&mut self, id: u32, at: At, (to, emptied): (i64, bool), kept: &[u8]) {
         let Some(log) = self.log(id) else { return };
         let bases: Vec<i64> = log.with_parts(|parts| parts.iter().map(|it| it.base).collect());
@@ -174,8 +175,9 @@ impl Replay {
             kept => match decode_segment(&mut Decoder(kept)) {
                 Ok(kept) => Some(kept),
                 Err(_) => {
-                    // Without it nobody knows where the records below the cut are.
-                    tracing::error!(partition = %log.partition(), "a cut cannot be read: offline");
+                    // Without the segment's state, the records below the truncation point cannot be
+                    // located.
+                    tracing::error!(partition = %log.partition(), "cannot decode a truncation entry; taking the log offline");
                     log.set_offline();
                     return;
                 }
@@ -196,7 +198,7 @@ impl Replay {
         self.outcome.shorter.extend(kept.map(|kept| (log, kept)));
     }
 
-    /// A log's whole state, given anew.
+    /// Replays an `Adopt`, which replaces a log's whole state.
     fn adopt(&mut self, state: LogState, at: At) {
         if self.is_reflected(state.id, at) {
             return;
@@ -220,8 +222,8 @@ impl Replay {
         log.with_state_mut(|it| *it = state);
     }
 
-    /// Brings a run's segment into being and notes what is missing before it. Returns whether the
-    /// run is news.
+    /// Rolls the run's segment if needed and quarantines any offsets missing before the run.
+    /// Returns false if the log already contains the run.
     fn begin_run(&mut self, log: &Log, run: &Run, at: At, report: &mut RecoveryReport) -> bool {
         let end = log.with_state(|state| state.end);
         if run.next <= end {
@@ -237,7 +239,7 @@ impl Replay {
         true
     }
 
-    /// Returns whether the log went on with the run: a repetition may be refused.
+    /// Replays a `Bytes` entry. Returns false if it is a repetition that was rejected.
     fn apply_bytes(
         &mut self,
         run: &Run,
@@ -267,7 +269,8 @@ impl Replay {
         let segment = |state: &LogState| state.segment(run.segment).and_then(in_journal);
         let Some((flushed, length)) = log.with_state(segment) else { return true };
         if kind == Carriage::Repeated && position as usize + bytes.len() > length as usize {
-            // The groups that held them first are damaged: what was lost with them is said there.
+            // The groups with the original bytes are damaged; that loss is reported for those
+            // groups.
             return false;
         }
         let skipped = flushed.saturating_sub(position) as usize;
@@ -321,7 +324,7 @@ impl Replay {
                         bytes,
                         now_ms: at.wall_ms,
                         index_interval: INDEX_INTERVAL,
-                        // A marker never travels like this.
+                        // Markers are never written as extents.
                         marker: None,
                         settled: 0,
                     };
@@ -356,13 +359,13 @@ impl Replay {
     }
 }
 
-/// Where the bytes of a segment begin that only the journal may have, and where they end. `None`: it
-/// was compacted, and what the journal has of it is what it was before.
+/// A segment's flushed position and length; the bytes between them are only in the journal. `None`
+/// if it was compacted, which makes its journal data obsolete.
 fn in_journal(segment: &SegmentState) -> Option<(u32, u32)> {
     (segment.generation == 0).then_some((segment.flushed, segment.length))
 }
 
-/// Places a batch whose position is not behind what is there.
+/// Applies a batch unless it overlaps data that the active segment already has.
 fn place(state: &mut LogState, placement: &Placement<'_>, crc: impl FnOnce(u32) -> u32) {
     let fits = state.active().is_some_and(|it| it.length <= placement.position);
     if fits {
@@ -370,7 +373,7 @@ fn place(state: &mut LogState, placement: &Placement<'_>, crc: impl FnOnce(u32) 
     }
 }
 
-/// Where memory of a segment ends.
+/// The end position of a segment's in-memory data.
 pub(super) fn append_at(log: &Log, base: i64, flushed: u32) -> u32 {
     log.with_parts(|parts| {
         let part = parts.iter().find(|part| part.base == base);
@@ -378,7 +381,7 @@ pub(super) fn append_at(log: &Log, base: i64, flushed: u32) -> u32 {
     })
 }
 
-/// The part of a segment, made if it is not there.
+/// Calls `with` on a segment's tail, creating the tail if needed.
 fn with_part<R>(log: &Log, base: i64, flushed: u32, with: impl FnOnce(&mut Part) -> R) -> R {
     log.with_parts(|parts| {
         let at = parts.partition_point(|part| part.base < base);

@@ -1,4 +1,4 @@
-//! What is left to do when the chain is replayed: every log closed, checked, and tidied up after.
+//! The final steps of replay: seals and validates each log, and finishes interrupted file removals.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::store::Inner;
 use crate::store::report::{RecoveryReport, Rule};
 
 impl Replay {
-    /// Closes what replay left open and checks every log.
+    /// Finalizes and validates every log.
     pub(super) fn finish(&mut self, report: &mut RecoveryReport) {
         let logs: Vec<Log> = self.inner.by_id.borrow().values().cloned().collect();
         for log in logs {
@@ -23,14 +23,14 @@ impl Replay {
 
     fn finish_log(&mut self, log: &Log, report: &mut RecoveryReport) {
         if log.is_going() {
-            // Its bytes are of no use to anybody.
+            // The log is being deleted, so drop its data.
             log.with_parts(std::collections::VecDeque::clear);
             return;
         }
         let active = log.with_state(|state| state.active().map(|it| it.base));
         let obsolete: Vec<SegmentName> = log.with_state_mut(|state| {
             if state.end < state.log_start {
-                // R12: what contradicts itself is no reason to delete anything.
+                // R12: never delete anything based on inconsistent state.
                 return Vec::new();
             }
             let start = state.log_start;
@@ -57,7 +57,7 @@ impl Replay {
             parts.iter().map(|part| (part.base, part.append_at)).collect()
         });
         self.inner.memory.unflushed.set(self.inner.memory.unflushed.get() + unflushed);
-        // Bytes that neither a segment nor the journal has.
+        // Find bytes that are in neither a segment file nor the journal.
         let missing: Vec<(i64, i64)> = log.with_state(|state| {
             let owed = state.segments.iter().filter(|it| it.flushed < it.length);
             let cut = owed.filter_map(|segment| {
@@ -96,7 +96,7 @@ impl Replay {
         });
         if log.with_state(|state| state.end < state.log_start) {
             report.hit(Rule::R12);
-            tracing::error!(partition = %log.partition(), "the log ends below its start: offline");
+            tracing::error!(partition = %log.partition(), "the log end offset is below the log start offset; taking the log offline");
             log.set_offline();
         }
         let producers = log.with_state(|state| state.producers.len());
@@ -104,7 +104,8 @@ impl Replay {
     }
 }
 
-/// The first offset of a segment at or beyond a position, as far as its open regions tell.
+/// The first offset that may lie at or beyond `position`, according to the segment's pending index
+/// entries.
 pub(super) fn first_beyond(segment: &SegmentState, position: u32) -> i64 {
     let at = segment.pending.partition_point(|it| it.position < position);
     let before = at.checked_sub(1).and_then(|at| segment.pending.get(at));
@@ -112,11 +113,13 @@ pub(super) fn first_beyond(segment: &SegmentState, position: u32) -> i64 {
 }
 
 impl Inner {
-    /// Removes files of segments that the last run did not come to.
+    /// Deletes and shortens the segment files that the previous run did not get to.
     pub(crate) async fn finish_removals(&self, found: Outcome) {
-        // The directory of a log that was deleted goes as a whole, or has gone and may be another one's by now.
+        // Skip deleted logs: their directory is removed as a whole, and may already belong to
+        // another log.
         for (log, mut names) in found.obsolete.into_iter().filter(|(log, _)| !log.is_going()) {
-            // A segment that begins where a truncation cut may have the name of one that went.
+            // The segment that starts at a truncation point may have the same name as a removed
+            // one.
             names.retain(|name| !log.knows(*name));
             self.remove_segment_files(&log, &names).await;
         }
@@ -128,13 +131,14 @@ impl Inner {
         }
     }
 
-    /// Goes on with logs that were being deleted.
+    /// Resumes interrupted log deletions.
     pub(crate) fn resume_deletions(self: &Rc<Self>) {
         let going: Vec<Log> =
             self.by_id.borrow().values().filter(|log| log.is_going()).cloned().collect();
         for log in going {
             if self.logs.borrow().contains_key(&log.partition()) {
-                // Created anew since: the old files were gone before that was possible.
+                // The partition was recreated, which is only possible after the old files were
+                // removed.
                 self.by_id.borrow_mut().remove(&log.id());
                 self.going.borrow_mut().remove(&log.partition());
                 continue;

@@ -1,4 +1,5 @@
-//! What replay did not find of a log's bytes: a lost group is noticed where a later one goes on.
+//! Tracks gaps in a log's bytes during replay. A lost group is detected when a later run does not
+//! continue the previous one.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,32 +10,32 @@ use crate::journal::entry::Run;
 use crate::log::Log;
 use crate::log::state::LogState;
 
-/// Bytes of a segment that no group had and that its file may not have.
+/// A byte range of a segment that was in no replayed group and may be missing from its file.
 struct Hole {
     segment: i64,
     positions: Range<u32>,
-    /// The offsets that may lie there.
+    /// The offsets that the range may contain.
     offsets: Range<i64>,
 }
 
-/// By the logs' ids.
+/// The holes found so far, by log id.
 #[derive(Default)]
 pub(super) struct Holes {
     holes: BTreeMap<u32, Vec<Hole>>,
-    /// Where the next run goes on if no group is lost.
+    /// The offset at which each log's next run starts if no group is lost.
     next: BTreeMap<u32, i64>,
 }
 
 impl Holes {
-    /// A run was met: its batches, the extent they are in, or what was repeated up to it.
+    /// Records that a run was replayed.
     pub(super) fn went_on(&mut self, run: &Run) {
         self.next.insert(run.log, run.next);
     }
 
-    /// A run is about to be put at a position: if that is beyond what is in memory, and offsets are
-    /// left out, then what lies between is missing; else it is padding.
+    /// Checks a run that is about to be applied at `position`. If that is beyond the data in memory
+    /// and offsets were skipped, the bytes in between are a hole; otherwise they are padding.
     ///
-    /// The checkpoint may know the log's end already: offsets alone do not tell.
+    /// The log end offset alone cannot reveal this, because the checkpoint may already include it.
     pub(super) fn skipped(&mut self, log: &Log, run: &Run, position: u32) {
         let next = self.next.get(&run.log).copied();
         if next == Some(run.first) {
@@ -52,7 +53,7 @@ impl Holes {
         self.holes.entry(run.log).or_default().push(hole);
     }
 
-    /// Bytes are about to be put at a place: they may be those that were missing, once more.
+    /// Removes the holes that `bytes` covers, since repeated bytes can fill them.
     pub(super) fn fill(&mut self, run: &Run, bytes: Range<u32>) {
         let Some(holes) = self.holes.get_mut(&run.log) else { return };
         holes.retain(|hole| {
@@ -61,7 +62,7 @@ impl Holes {
         });
     }
 
-    /// A log's state is given anew: what lies beyond its end never happened.
+    /// Handles an `Adopt`: discards the holes beyond the new state's end.
     pub(super) fn adopted(&mut self, state: &LogState) {
         self.next.insert(state.id, state.end);
         if let Some(holes) = self.holes.get_mut(&state.id) {
@@ -71,14 +72,15 @@ impl Holes {
         }
     }
 
-    /// A log was cut back to `end`, and all that stayed of it was in segments.
+    /// Handles a `Truncate` to `end`. All remaining data was in segment files, so there are no
+    /// holes.
     pub(super) fn truncated(&mut self, log: u32, end: i64) {
         self.next.insert(log, end);
         self.holes.remove(&log);
     }
 
-    /// The offsets that are missing from a log and not known to be: those of segments that were
-    /// compacted or removed since do not count.
+    /// Takes a log's missing offset ranges, except those that are already quarantined or whose
+    /// segment was compacted or removed.
     pub(super) fn of(&mut self, state: &LogState) -> Vec<Range<i64>> {
         let holes = self.holes.remove(&state.id).unwrap_or_default().into_iter();
         let is_there = |hole: &Hole| {

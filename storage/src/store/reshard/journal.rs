@@ -1,5 +1,5 @@
-//! A new journal that begins with logs of others: they are in its first checkpoint, and what no segment
-//! has of them is in its first groups.
+//! Creates a new journal from existing logs. Their state goes into its first checkpoint, and their
+//! unflushed data into its first groups.
 
 use std::cell::RefCell;
 use std::io;
@@ -19,12 +19,13 @@ use crate::store::files::Paths;
 use crate::store::init::{self, SLOTS_AT_START};
 use crate::store::writer::all;
 
-/// Its groups are those of one run.
+/// The incarnation of the initial groups.
 const INCARNATION: u32 = 1;
-/// Files of a ring that are made side by side: while the device writes and syncs some, the next one is put together.
+/// Number of ring files written concurrently, so that the next is assembled while others are
+/// written and synced.
 const FILES_AT_ONCE: usize = 3;
 
-/// Bytes that a segment lacks, all of them in memory.
+/// A contiguous range of a segment's unflushed bytes, all in memory.
 struct Owed<'a> {
     log: &'a Log,
     run: Run,
@@ -37,7 +38,8 @@ impl Owed<'_> {
     }
 }
 
-/// What a log's segments lack; `None` if a share of it is not in memory in one piece.
+/// The unflushed range of each of a log's segments. `None` if any range is not contiguous in
+/// memory.
 fn owed(log: &Log) -> Option<Vec<(i64, Range<u32>)>> {
     if log.is_going() {
         return Some(Vec::new());
@@ -53,13 +55,13 @@ fn owed(log: &Log) -> Option<Vec<(i64, Range<u32>)>> {
     owed.iter().all(is_held).then_some(owed)
 }
 
-/// How much that is.
+/// The total size of `unflushed_ranges`.
 pub(super) fn owed_bytes(log: &Log) -> Option<u64> {
     Some(owed(log)?.iter().map(|(_, range)| range.len() as u64).sum())
 }
 
-/// Makes the journal of a shard, whose logs are these. All but the names above it is durable when this
-/// returns; it counts when the manifest names its set.
+/// Creates a shard's journal containing `logs`. On return it is durable, except for the entries of
+/// its parent directories. It takes effect when the manifest refers to its set.
 pub(super) async fn make(
     world: &World,
     config: StoreConfig,
@@ -75,7 +77,8 @@ pub(super) async fn make(
     let owed: Vec<Owed<'_>> = numbered()
         .flat_map(|(log, id)| {
             let end = log.log_end_offset().get();
-            // What is not there after all was written to segments is lost, and known to be.
+            // Bytes that are still not in memory after the flush are lost, and are already
+            // quarantined.
             let owed = owed(log).unwrap_or_default().into_iter();
             owed.map(move |(segment, range)| {
                 let run = Run { log: id, segment, first: end, next: end };
@@ -91,7 +94,7 @@ pub(super) async fn make(
         opening: Some(Entry::Opened { incarnation: INCARNATION, rules, end: 0, durable: 0 }),
         rest: Some(&owed),
         files: 0,
-        // With the last one that is written it has what any new ring has.
+        // Together with the last written file, this makes the usual initial number of ring files.
         unused: SLOTS_AT_START - 1,
         next: superblock.replay,
         rows: Vec::new(),
@@ -123,7 +126,8 @@ pub(super) async fn make(
     disk.sync_dir(&paths.shard).await
 }
 
-/// Makes a file of the ring that begins with these groups, if any; all but its name is durable when this returns.
+/// Creates a ring file that starts with `groups`, if any. Its contents are durable on return, but
+/// its directory entry is not.
 async fn write_file(
     world: &World,
     paths: &Paths,
@@ -142,17 +146,17 @@ async fn write_file(
     init::finish_ring_file(file, at..file_bytes).await
 }
 
-/// What a ring holds that is written from its beginning, file by file.
+/// Builds the contents of a new ring, one file at a time.
 struct Ring<'a> {
     world: &'a World,
     journal: JournalId,
     file_bytes: u64,
     group_bytes: usize,
-    /// What the first group says, until it is made.
+    /// The `Opened` entry, until the first group is built.
     opening: Option<Entry<'static>>,
-    /// What is in no group yet; `None` once the last one is made.
+    /// The ranges that are in no group yet. `None` once the last group is built.
     rest: Option<&'a [Owed<'a>]>,
-    /// Files so far, and those without groups that are to follow.
+    /// Number of files built so far, and of unused files still to add.
     files: u32,
     unused: u32,
     next: Anchor,
@@ -175,7 +179,8 @@ impl Ring<'_> {
         Ok(Some((self.files - 1, groups)))
     }
 
-    /// The next group, unless there is none or it does not fit into the next file at this place.
+    /// Builds the next group. `None` if there is none, or if it does not fit at position `at` of
+    /// the current file.
     fn next_group(&mut self, at: u64) -> io::Result<Option<Chunk>> {
         let Some(rest) = self.rest else { return Ok(None) };
         let mut bytes = 0;
@@ -183,7 +188,7 @@ impl Ring<'_> {
             bytes += owed.entry_bytes();
             bytes <= self.group_bytes
         };
-        // One alone may be a little more.
+        // A single range may slightly exceed the group size.
         let count = rest.iter().take_while(fits).count().max(1).min(rest.len());
         let (owed, later) = rest.split_at(count);
         let closing =
@@ -223,7 +228,7 @@ impl Ring<'_> {
             wall_ms: self.world.wall_ms(),
             hash: 0,
         };
-        let bytes = group.unique().expect("nobody else has seen the group yet");
+        let bytes = group.unique().expect("the group's chunk is not shared yet");
         let prev_hash = header.seal(&self.journal, bytes);
         self.next = Anchor { position: header.end(), sequence: self.next.sequence + 1, prev_hash };
         let rows = owed.iter().map(|Owed { run, .. }| run);

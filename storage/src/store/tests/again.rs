@@ -1,14 +1,15 @@
-//! A partition that is deleted and comes back: what the old log leaves to do must not touch the new one's files.
+//! Tests of deleting and recreating a partition: cleanup of the old log must not touch the new
+//! log's files.
 
 use std::time::Duration;
 
 use super::*;
 
-/// The store of another shard over the same directory.
+/// Opens the store of a second shard in the same directory.
 async fn open_second(world: &World) -> Store {
     let mut config = config();
     config.shard = ShardId(1);
-    Store::open(world.clone(), config).await.expect("it opens").0
+    Store::open(world.clone(), config).await.expect("the store opens").0
 }
 
 async fn until_removed(world: &World, store: &Store) {
@@ -26,7 +27,7 @@ fn a_partition_that_comes_back_on_another_shard_survives_a_restart() {
             append(&first, &log, 100).await;
             first.flush().await.unwrap();
             first.delete_soon(partition(0)).unwrap();
-            assert!(first.log(partition(0)).is_none(), "it is gone at once");
+            assert!(first.log(partition(0)).is_none(), "the log is removed immediately");
             until_removed(&world, &first).await;
             let log = create(&second, 0).await;
             append(&second, &log, 100).await;
@@ -38,7 +39,7 @@ fn a_partition_that_comes_back_on_another_shard_survives_a_restart() {
             until_removed(&world, &first).await;
             let second = open_second(&world).await;
             let log = second.log(partition(0)).unwrap();
-            assert_eq!(read_all(&log).await, (1, vec![]), "its files went with the old ones");
+            assert_eq!(read_all(&log).await, (1, vec![]), "the new log's files were deleted with the old log");
         },
     );
 }
@@ -55,14 +56,14 @@ fn what_was_cut_from_a_deleted_log_is_not_cut_from_the_next_one() {
             store.delete(partition(0)).await.unwrap();
             until_removed(&world, &store).await;
             let log = create(&store, 0).await;
-            // Straight to the segment: the journal does not have it.
+            // Large enough for a direct write, so the journal does not contain the data.
             append(&store, &log, 200_000).await;
         },
         |_disk| {},
         async |world| {
             let (store, _) = open(&world).await;
             let log = store.log(partition(0)).unwrap();
-            assert_eq!(read_all(&log).await, (1, vec![]), "its first segment is gone");
+            assert_eq!(read_all(&log).await, (1, vec![]), "the new log's first segment was deleted");
         },
     );
 }
@@ -84,5 +85,5 @@ fn a_directory_that_cannot_be_removed_is_tried_again() {
         create(&store, 0).await;
         world.now().since(began)
     });
-    assert!(removed.unwrap() >= Duration::from_secs(1), "nothing had failed");
+    assert!(removed.unwrap() >= Duration::from_secs(1), "the injected failure did not occur");
 }

@@ -1,11 +1,11 @@
-//! Reading ahead of those who go on.
+//! Tests of read-ahead for sequential readers.
 
 use std::time::Duration;
 
 use super::*;
 
-/// Reads a log from a disk whose writes take so long, while another log is written to. Gives how many reads waited
-/// for the disk, and how many there were.
+/// Reads one log while appending to another, on a disk with write latency `write`. Returns the
+/// number of reads that waited for the disk, and the total number of reads.
 fn catch_up(write: Duration) -> (u32, u32) {
     let writes = Latency { least: write, spread: Duration::ZERO };
     let faults = DiskFaults { write: writes, ..DiskFaults::instant() };
@@ -25,7 +25,7 @@ fn catch_up(write: Duration) -> (u32, u32) {
         let end = log.log_end_offset();
         let (mut from, mut waited, mut reads) = (Offset::ZERO, 0, 0);
         while from < end {
-            // He is busy with what he got.
+            // Simulate the consumer processing the previous response.
             world.sleep(Duration::from_secs(1)).await;
             append_soon(&other, 100);
             world.sleep(Duration::from_millis(1)).await;
@@ -35,7 +35,7 @@ fn catch_up(write: Duration) -> (u32, u32) {
             waited += u32::from(store.stats().read_bytes > before);
             reads += 1;
         }
-        assert!(store.stats().read_bytes > 800_000, "all of it is on the disk only");
+        assert!(store.stats().read_bytes > 800_000, "all data must have been read from disk");
         (waited, reads)
     };
     scene(fill, |disk| disk.set_faults(faults), read)

@@ -1,4 +1,4 @@
-//! Readers that are far behind and those who append, on one device.
+//! Tests of catch-up reads that compete with appends for one device.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -13,8 +13,9 @@ use super::*;
 const READERS: i32 = 10;
 const BYTES_PER_SECOND: u32 = 500_000_000;
 
-/// Readers go through a log each, again and again, while batches of so many bytes are appended with a pause between them. Gives
-/// the slowest append, and which part of what the device can move was read.
+/// Runs readers that repeatedly read one log each, while batches of `bytes` are appended with
+/// `pause` between them. Returns the slowest append and the fraction of the device's bandwidth that
+/// was used for reads.
 fn beside_readers(latency: Duration, bytes: usize, pause: Duration) -> (Duration, f64) {
     let latency = Latency { least: latency, spread: latency / 4 };
     let faults = DiskFaults {
@@ -64,28 +65,28 @@ fn beside_readers(latency: Duration, bytes: usize, pause: Duration) -> (Duration
     scene(fill, |disk| disk.set_faults(faults), read)
 }
 
-/// Their ten megabytes take 20 ms, and a smallest piece of each 1.3 ms.
+/// Waiting for all ten 1 MB reads would take 20 ms, and for a minimal piece of each 1.3 ms.
 #[test]
 fn an_append_waits_for_a_piece_and_not_for_all_readers() {
     let (slowest, read) = beside_readers(Duration::from_micros(50), 100, Duration::from_millis(1));
     assert!(slowest < Duration::from_micros(800) && read > 0.6, "{slowest:?}, {read}");
 }
 
-/// The smallest pieces would use a tenth of it.
+/// Minimal pieces would use only a tenth of the bandwidth.
 #[test]
 fn a_device_that_is_slow_to_answer_gets_large_pieces() {
     let (slowest, read) = beside_readers(Duration::from_millis(1), 100, Duration::from_millis(5));
     assert!(slowest < Duration::from_millis(5) && read > 0.35, "{slowest:?}, {read}");
 }
 
-/// A smallest piece for each group would be a sixteenth.
+/// One minimal piece per journal group would be only a sixteenth of the bandwidth.
 #[test]
 fn readers_keep_their_share_of_a_device_that_appends_would_fill() {
     let (_, read) = beside_readers(Duration::from_micros(50), 1_000_000, Duration::ZERO);
     assert!(read > 0.4, "{read}");
 }
 
-/// As the answer to a follower that does not take the one before.
+/// This happens when a follower does not consume its previous response.
 #[test]
 fn a_read_that_nobody_attends_to_holds_no_other_up() {
     let read = Sim::new(1).run(async |world| {
@@ -97,7 +98,7 @@ fn a_read_that_nobody_attends_to_holds_no_other_up() {
         let mut left_alone = pin!(log.load(&store.0, 0, 0..400_000));
         assert!(left_alone.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         let other = world.timeout(Duration::from_secs(1), log.load(&store.0, 0, 0..400_000));
-        other.await.expect("it is not held up").unwrap().len()
+        other.await.expect("the second read is not blocked").unwrap().len()
     });
     assert_eq!(read.unwrap(), 400_000);
 }

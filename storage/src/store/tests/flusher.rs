@@ -1,10 +1,10 @@
-//! What the flusher writes, and what it leaves to others.
+//! Tests of which data the flusher writes.
 
 use std::time::Duration;
 
 use super::*;
 
-/// More is on its way than the flusher lets memory hold.
+/// More data is in flight than the flush threshold allows.
 #[test]
 fn what_goes_straight_to_its_segment_is_written_once() {
     let sim = Sim::new(1);
@@ -28,7 +28,7 @@ fn what_goes_straight_to_its_segment_is_written_once() {
     .unwrap();
 }
 
-/// Only the first one finds no room.
+/// Only the first run goes through the journal, because its segment is not preallocated yet.
 #[test]
 fn large_runs_find_room_in_their_segment_from_the_second_on() {
     let sim = Sim::new(1);
@@ -50,11 +50,11 @@ fn large_runs_find_room_in_their_segment_from_the_second_on() {
     .unwrap();
 }
 
-/// After a start nobody has asked yet for what replay put into memory.
+/// After a restart, replayed data that no reader needs is flushed and evicted.
 #[test]
 fn what_was_replayed_is_written_and_let_go() {
     let check = async |world: World| {
-        // All of it fits the cache: nothing else would let go of it.
+        // Everything fits in the cache, so nothing else would evict it.
         let config = StoreConfig { cache_bytes: 256 << 10, ..config() };
         let (store, report) = Store::open(world.clone(), config).await.unwrap();
         assert!(report.groups >= 20, "{report}");
@@ -71,7 +71,7 @@ fn what_was_replayed_is_written_and_let_go() {
     let fill = async |world: World| {
         let (store, _) = open(&world).await;
         let log = create(&store, 0).await;
-        // Few groups: none of the ring's files is released, and all are replayed.
+        // Write few groups, so that no ring file is released and all are replayed.
         for _ in 0..20 {
             let last = (0..10).map(|_| append_soon(&log, 500)).max().unwrap();
             store.durable(last).await.unwrap();

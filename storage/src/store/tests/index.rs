@@ -1,4 +1,4 @@
-//! Indexes that are damaged, gone or another partition's are made again from their segments.
+//! Tests that corrupt, missing and foreign indexes are rebuilt from their segments.
 
 use super::*;
 

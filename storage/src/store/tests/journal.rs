@@ -1,4 +1,4 @@
-//! Damage in the journal: groups, superblock and ring files.
+//! Tests of damage to the journal: groups, superblock and ring files.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::store::open::recover;
 
 #[test]
 fn r4_a_damaged_group_below_the_mark_costs_its_offsets_only() {
-    // Groups: opened, create, then one per batch; block 5 is the fourth batch.
+    // The groups are `Opened`, `Create`, then one per batch, so block 5 is the fourth batch.
     let damage = |disk: &SimDisk| disk.flip(RING, 5 * 4096 + 200, 3).unwrap();
     scene(
         async |world| some_batches(world, 10).await,
@@ -23,7 +23,7 @@ fn r4_a_damaged_group_below_the_mark_costs_its_offsets_only() {
             assert_eq!(read_all(&log).await, (9, vec![(3, 4)]));
             append(&store, &log, 10).await;
             drop(store);
-            // It is said once, and the loss stays known.
+            // The loss is reported only once, but stays quarantined.
             let (store, report) = open(&world).await;
             assert!(report.lost.is_empty(), "{report:?}");
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (10, vec![(3, 4)]));
@@ -62,7 +62,8 @@ fn r5_groups_in_each_others_place_are_not_believed() {
 #[test]
 fn r6_what_the_device_does_not_give_counts_as_damaged() {
     let damage = |disk: &SimDisk| {
-        // Manifest twice, superblock; then the ring file as a whole, then its sixth block.
+        // Skip two reads of the manifest and one of the superblock. Then fail the read of the whole
+        // ring file, and that of its sixth block.
         disk.fail_next(DiskOp::Read, 3, std::io::ErrorKind::Other);
         disk.fail_next(DiskOp::Read, 5, std::io::ErrorKind::Other);
     };
@@ -110,7 +111,7 @@ fn a_superblock_with_no_intact_copy_keeps_the_shard_shut() {
 
 #[test]
 fn a_ring_file_that_is_gone_or_short_keeps_the_shard_shut() {
-    // All groups there are lie in the first file, and no checkpoint speaks of them.
+    // All groups are in the first file, and no checkpoint covers them.
     let refused = |damage: fn(&SimDisk), expected: &'static str| {
         scene(
             async |world| some_batches(world, 3).await,
@@ -120,7 +121,7 @@ fn a_ring_file_that_is_gone_or_short_keeps_the_shard_shut() {
                     assert!(error.to_string().contains(expected), "{error}");
                 }
                 Err(error) => panic!("{error}"),
-                Ok(_) => panic!("it opens without what was acknowledged"),
+                Ok(_) => panic!("the store opened although acknowledged data is missing"),
             },
         );
     };
@@ -131,14 +132,14 @@ fn a_ring_file_that_is_gone_or_short_keeps_the_shard_shut() {
 
 #[test]
 fn a_ring_file_of_zeros_is_told_as_a_loss_until_a_start_has_ended() {
-    // All groups there are lie in the first file, and no checkpoint speaks of them. It is also what the message for a file
-    // that is gone advises.
+    // All groups are in the first file, and no checkpoint covers them. Zeroing is also what the
+    // error message for a missing file advises.
     let zeros = |disk: &SimDisk| disk.plant(RING, &vec![0; 256 << 10]).unwrap();
     let before = async |world| some_batches(world, 3).await;
     scene(before, zeros, async |world: World| {
         let manifest = Manifest::read(&world, Path::new("/data")).await.unwrap();
         for _ in 0..2 {
-            // A start that is cut short before it has said anything.
+            // Simulate a start that is interrupted before it writes any group.
             let mut report = RecoveryReport::default();
             drop(recover(&world, config(), &manifest, &mut report).await.unwrap());
             assert_eq!((report.lost_groups, report.count(Rule::R4)), (Some(1), 1), "{report:?}");
@@ -185,7 +186,7 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
         let (store, _) = open(&world).await;
         let log = create(&store, 0).await;
         store.0.journal.ring.borrow_mut().slots_wanted = 8;
-        // Two at a time, as the writer and the background may.
+        // Grow twice concurrently, as the writer and the background task may.
         let (one, other) = futures_lite::future::zip(store.0.grow(), store.0.grow()).await;
         assert!(one.is_ok() && other.is_ok());
         assert_eq!(store.0.journal.superblock.borrow().ring_files, 6);
@@ -205,7 +206,7 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
             assert!(matches!(try_open(&world).await, Err(OpenError::Ring { .. })));
         },
     );
-    // A crash between the file and its count: it was never used, and is counted now.
+    // A crash between creating a file and counting it: the file was never used, and is counted now.
     let uncounted = |disk: &SimDisk| {
         disk.plant("/data/shards/0/ring-6", &[7; 4096]).unwrap();
         disk.plant("/data/shards/0/ring-8", &[7; 4096]).unwrap();
@@ -223,7 +224,7 @@ fn files_that_the_ring_grew_by_count_before_they_are_used() {
 #[test]
 fn whoever_waited_for_room_is_not_refused() {
     let sim = Sim::new(3);
-    // A disk that takes its time, so that the limit is reached.
+    // Use a disk with latency, so that the limit is reached.
     sim.disk(NodeId(0)).set_faults(DiskFaults::default());
     let refused = sim.run(async |world| {
         let identity = Identity { cluster: "test".into(), broker: BrokerId::new(1).unwrap() };
@@ -234,7 +235,8 @@ fn whoever_waited_for_room_is_not_refused() {
         for index in 0..40 {
             logs.push(create(&store, index).await);
         }
-        // Requests of eight batches each, as bench and clients send them: none of them in part.
+        // Append requests of eight batches, as clients send them. No request may be partly
+        // rejected.
         let mut most = 0;
         for request in 0..200 {
             store.room().await.unwrap();
@@ -245,8 +247,8 @@ fn whoever_waited_for_room_is_not_refused() {
         }
         most
     });
-    let most = refused.expect("it ends");
-    // Up to the limit, and what one request brings.
+    let most = refused.expect("the simulation completes");
+    // Unflushed data may exceed the limit by at most one request.
     assert!(most > 128 << 10, "{most}: the limit was never reached");
     assert!(most < (128 << 10) + 8 * 10_200, "{most}");
 }
@@ -255,7 +257,7 @@ fn whoever_waited_for_room_is_not_refused() {
 fn r19_a_journal_of_another_directory_is_not_opened() {
     // Two directories of the same broker, so only their uuids differ.
     let other = Sim::new(2);
-    other.run(async |world| some_batches(world, 1).await).expect("it ends");
+    other.run(async |world| some_batches(world, 1).await).expect("the simulation completes");
     let theirs = other.disk(NodeId(0)).peek("/data/manifest").unwrap();
     let damage = |disk: &SimDisk| disk.plant("/data/manifest", &theirs).unwrap();
     scene(
@@ -301,7 +303,7 @@ fn a_slow_logs_bytes_are_repeated_in_the_journal_and_written_once_it_stands_stil
             }
         }
         let stats = store.stats();
-        assert!(stats.checkpoints > 5, "the ring came round: {stats:?}");
+        assert!(stats.checkpoints > 5, "the ring wrapped around: {stats:?}");
         assert!(stats.repeated_bytes > 0, "{stats:?}");
         let exists = async |index| {
             let segment = index_file(index).with_extension("log");

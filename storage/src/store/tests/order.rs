@@ -1,4 +1,4 @@
-//! What must be durable before something else is done: kills and power cuts just in between.
+//! Tests of durability ordering, with kills and power losses between dependent steps.
 
 use runtime::OpenOptions;
 
@@ -14,12 +14,13 @@ fn a_deleted_logs_extents_are_not_missed() {
             append(&store, &large, 200_000).await;
             append(&store, &large, 200_000).await;
             store.flush().await.unwrap();
-            // An extent, a record and the deletion, in groups none of which knows the others durable.
+            // Write an extent, a record and the deletion in groups that do not record each other as
+            // durable.
             let ticket = append_soon(&large, 200_000);
             append_soon(&small, 100);
             store.delete(partition(1)).await.unwrap();
             assert!(store.is_durable(ticket));
-            assert!(store.stats().direct_bytes > 0, "nothing went the direct way");
+            assert!(store.stats().direct_bytes > 0, "no direct write occurred");
             while world.disk().exists(segment).await.unwrap() {
                 world.turn().await;
             }
@@ -28,7 +29,7 @@ fn a_deleted_logs_extents_are_not_missed() {
         async |world| {
             let (store, report) = open(&world).await;
             assert_eq!(report.void_groups, 0, "{report:?}");
-            assert!(store.log(partition(1)).is_none(), "the log is back");
+            assert!(store.log(partition(1)).is_none(), "the deleted log reappeared");
             assert_eq!(read_all(&store.log(partition(0)).unwrap()).await, (1, vec![]));
         },
     );
@@ -49,7 +50,7 @@ fn what_the_superblock_says_is_durable_before_it_is_believed() {
         sim.run(flush).unwrap();
         let new = sim.disk(NodeId(0)).peek(SUPERBLOCK).unwrap();
         assert_ne!(old, new);
-        // A run that was killed before its write was synced.
+        // Simulate a process that was killed before its superblock write was synced.
         sim.disk(NodeId(0)).plant(SUPERBLOCK, &old).unwrap();
         let write = async |world: World| {
             let options = OpenOptions { create: false, write: true, synchronous: false };
@@ -63,6 +64,6 @@ fn what_the_superblock_says_is_durable_before_it_is_believed() {
         sim.set_disk(NodeId(0), sim.disk(NodeId(0)).kill());
         sim.run(async |world| drop(open(&world).await)).unwrap();
         let cut = sim.disk(NodeId(0)).crash(seed);
-        assert!(cut.peek(SUPERBLOCK).unwrap() == new, "seed {seed}: the superblock went back");
+        assert!(cut.peek(SUPERBLOCK).unwrap() == new, "seed {seed}: the superblock reverted");
     }
 }

@@ -1,4 +1,4 @@
-//! Which idempotent producers a store remembers: so many, for so long, and those of a log that it copies.
+//! Tests of producer state: its limit, its expiration, and its transfer to a replica.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use protocol::ids::ProducerId;
 use super::*;
 use crate::{AppendError, Appended};
 
-/// Appends one record of a producer, with that number, at that time.
+/// Appends one record from producer `id` with the given sequence number and time.
 fn send(log: &Log, id: i64, sequence: i32, now_ms: i64) -> Result<Appended, AppendError> {
     let mut builder = BatchBuilder::new(Compression::None);
     let id = ProducerId::new(id).unwrap();
@@ -37,13 +37,13 @@ fn beyond_the_limit_those_that_were_silent_longest_are_forgotten_in_whatever_log
         for id in 0..20 {
             send(&busy, id, 0, 1_000 + id).unwrap();
         }
-        // 21 are too many: three go, and the newest is not one of them.
+        // The 21st producer exceeds the limit. Three are evicted, and the newest is kept.
         send(&quiet, 100, 0, 2_000).unwrap();
         assert_eq!(known(&quiet), [100]);
         assert_eq!(known(&busy), (3..20).collect::<Vec<_>>());
         assert!(send(&quiet, 100, 0, 2_001).unwrap().duplicate);
 
-        // Who was forgotten goes on, and that is counted.
+        // An evicted producer can continue, and that is counted.
         assert_eq!(store.stats().trusted_producers, 0);
         assert!(!send(&busy, 0, 7, 2_002).unwrap().duplicate);
         assert!(send(&busy, 0, 7, 2_003).unwrap().duplicate);
@@ -82,7 +82,7 @@ fn a_copy_that_begins_behind_them_knows_the_producers_also_after_a_crash() {
             send(&follows, 6, 0, 1_000).unwrap();
             let start = leads.log_end_offset();
             follows.start_copy(start, &leads.producers_before(start)).await.unwrap();
-            assert_eq!(known(&follows), [5], "it was emptied");
+            assert_eq!(known(&follows), [5], "the follower's old producers are gone");
         },
         |_| {},
         async |world| {

@@ -1,4 +1,5 @@
-//! Another number of shards for a directory that is damaged, full, or not what its manifest says.
+//! Tests of changing the shard count when the directory is damaged, full, or inconsistent with its
+//! manifest.
 
 use std::io;
 
@@ -9,7 +10,7 @@ async fn data_dir(world: &World) -> Result<DataDir, OpenError> {
     DataDir::open(world, Path::new("/data"), &identity, 1).await
 }
 
-/// The last shard gets everything.
+/// Changes the shard count and assigns all logs to the last shard.
 async fn change(world: &World, shards: u32) -> Result<crate::Resharded, OpenError> {
     let mut dir = data_dir(world).await?;
     let changed = dir.set_shards(world, &config(), shards, |_| shards - 1).await?;
@@ -24,7 +25,7 @@ async fn open_last(world: &World, shards: u16) -> (Store, RecoveryReport) {
 
 #[test]
 fn r4_what_a_journal_before_has_lost_is_told_and_stays_known() {
-    // As in the test of a start without a change: block 5 is the fourth batch.
+    // As in the recovery tests, block 5 is the fourth batch.
     let damage = |disk: &SimDisk| disk.flip(RING, 5 * 4096 + 200, 3).unwrap();
     scene(
         async |world| some_batches(world, 10).await,
@@ -55,12 +56,12 @@ fn a_manifest_that_is_older_than_its_journals_is_refused_and_they_stay() {
     old.extend(disk.peek("/data/manifest").unwrap());
     sim.run(async |world| drop(change(&world, 2).await.unwrap())).unwrap();
     let new = disk.peek("/data/manifest").unwrap();
-    assert!(disk.peek(RING).is_none(), "the journal before is still there");
+    assert!(disk.peek(RING).is_none(), "the old journal was not removed");
     disk.plant("/data/manifest", &old).unwrap();
     let refused = sim.run(async |world| data_dir(&world).await.err()).unwrap();
     assert!(matches!(refused, Some(OpenError::Manifest(_))), "{refused:?}");
     disk.plant("/data/manifest", &new).unwrap();
-    // Nor is a journal begun in the place of one that is gone.
+    // A missing journal is not replaced by a new one either.
     let found = sim.run(async |world| {
         assert_eq!(read_all(&open_last(&world, 2).await.0.log(partition(0)).unwrap()).await.0, 3);
         disk.lose("/data/shards-1/0/superblock").unwrap();
@@ -74,12 +75,12 @@ fn a_full_disk_leaves_the_number_as_it_was() {
     scene(
         async |world| some_batches(world, 10).await,
         |disk| {
-            // Room for the journal that there is, and for half of another.
+            // Enough space for the existing journal and half of another.
             let capacity_bytes = Some((4 + 2) * (256 << 10));
             disk.set_faults(DiskFaults { capacity_bytes, ..DiskFaults::instant() });
         },
         async |world| {
-            let refused = change(&world, 2).await.expect_err("there is no room");
+            let refused = change(&world, 2).await.expect_err("the disk is full");
             let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
             assert!(matches!(&refused, OpenError::Io { error, .. } if is_full(error)), "{refused}");
             let (store, _) = open(&world).await;

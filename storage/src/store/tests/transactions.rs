@@ -1,4 +1,4 @@
-//! Transactions in logs on disk: what a start knows of them, and what compaction leaves.
+//! Tests of transaction state in stored logs: recovery and compaction.
 
 use protocol::batch::Compression;
 use protocol::epoch::ProducerEpoch;
@@ -39,7 +39,8 @@ fn end(log: &Log, id: i64, committed: bool) {
     log.end_transaction(&ended(id, 0, committed), context(NOW_MS)).unwrap();
 }
 
-/// Where readers of committed records must stop, and what is aborted before that.
+/// Returns the first undecided offset, where `read_committed` consumers stop, and the aborted
+/// transactions below it.
 async fn seen(log: &Log) -> (Option<i64>, Vec<(i64, i64)>) {
     let settled = log.durable_offset();
     let undecided = log.first_undecided(settled);
@@ -56,8 +57,8 @@ async fn seen(log: &Log) -> (Option<i64>, Vec<(i64, i64)>) {
     (undecided.map(Offset::get), aborted)
 }
 
-/// Three producers: 1 commits, 2 aborts, 3 stays open. Large batches go straight to the segment, and of those the journal
-/// has the headers only.
+/// Producer 1 commits, 2 aborts and 3 stays open. Large batches are written directly to the
+/// segment, so the journal has only their headers.
 async fn story(store: &Store, log: &Log) {
     for round in 0..12 {
         let bytes = if round % 3 == 0 { 80_000 } else { 100 };
@@ -90,8 +91,8 @@ fn a_start_knows_what_was_open_and_what_was_aborted() {
             let (undecided, aborted) = seen(&log).await;
             assert_eq!(undecided, Some(log.log_end_offset().get() - 3), "3 is open");
             assert_eq!(aborted.len(), 12 + 6, "{aborted:?}");
-            assert!(store.stats().direct_bytes > 0, "nothing went the direct way");
-            // Some of it is in a checkpoint, some in the journal only.
+            assert!(store.stats().direct_bytes > 0, "no direct write occurred");
+            // Put part of the state into a checkpoint and leave the rest only in the journal.
             store.flush().await.unwrap();
             write(&log, 2, 12, "k", 70_000).unwrap();
             end(&log, 2, false);
@@ -117,12 +118,12 @@ fn markers_and_batches_of_older_epochs_and_strangers_to_the_transaction_are_refu
         let log = create(&store, 0).await;
         let end = |end: TransactionEnd| log.end_transaction(&end, context(NOW_MS)).map(drop);
         write(&log, 1, 0, "k", 10).unwrap();
-        // With an epoch for each transaction this is a late marker of the one before.
+        // With an epoch bump per transaction, this is a late marker of the previous one.
         let late = TransactionEnd { raises_epoch: true, ..ended(1, 0, true) };
         assert_eq!(end(late), Err(AppendError::ProducerFenced { current: 0 }));
         let next = TransactionEnd { raises_epoch: true, ..ended(1, 1, true) };
         assert_eq!(end(next), Ok(()));
-        // Once more, because the answer was lost.
+        // A retry after a lost response succeeds.
         assert_eq!(end(next), Ok(()));
         assert_eq!(write(&log, 1, 1, "k", 10), Err(AppendError::ProducerFenced { current: 1 }));
         assert_eq!(end(ended(1, 0, true)), Err(AppendError::ProducerFenced { current: 1 }));
@@ -142,7 +143,7 @@ fn markers_and_batches_of_older_epochs_and_strangers_to_the_transaction_are_refu
     .unwrap();
 }
 
-/// The keys and kinds of batches that are left, in order.
+/// Describes the remaining records and markers, in order.
 async fn left(log: &Log) -> Vec<String> {
     let (mut from, end) = (log.log_start_offset(), log.log_end_offset());
     let mut found = Vec::new();
@@ -181,7 +182,8 @@ fn compaction_takes_aborted_records_and_then_markers_and_waits_for_what_is_open(
             ..LogConfig::default()
         };
         let log = store.create(partition(0), config, LeaderEpoch::ZERO).await.unwrap();
-        // Two segments that fit into one once the first is compacted: the last batch of a segment always stays.
+        // Two segments that fit into one once the first is compacted. The last batch of a segment
+        // is always kept.
         write(&log, 1, 0, "a", 100).unwrap();
         end(&log, 1, true);
         write(&log, 2, 0, "a", 1_000).unwrap();

@@ -1,19 +1,21 @@
-//! Whether a group copied each record exactly once: its copies and its offsets went together.
+//! Checks exactly-once copying: a group's output records and its offsets must be committed
+//! atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::view::View;
 use super::{Class, Report};
 
-/// The offsets of which a group has made visible copies, by group and partition.
+/// Source offsets that have a visible copy, by group and source partition.
 type Copied<'a> = BTreeMap<(&'a str, &'a str), BTreeSet<u64>>;
 
-/// What a group has passed is copied once and in order, and nothing else is.
+/// Checks that every record below a group's committed offset was copied once and in order, and that
+/// no other record was.
 pub(super) fn exactly_once(view: &View<'_>, report: &mut Report) {
     let copied = copies(view, report);
     let known: BTreeSet<_> = copied.keys().chain(view.groups.keys()).copied().collect();
     for (group, p) in known {
-        // Who has committed nothing begins at the start.
+        // A group without a committed offset starts at offset 0.
         let next = view.groups.get(&(group, p)).copied().unwrap_or(0);
         let copied = copied.get(&(group, p));
         for (offset, value) in view.visible(p) {
@@ -41,14 +43,14 @@ fn copies<'a>(view: &View<'a>, report: &mut Report) -> Copied<'a> {
             if !offsets.insert(from.offset) {
                 report.found(Class::CopiedTwice, || {
                     format!(
-                        "{p} offset {offset}: {} of {} is there again, by {group}",
+                        "{p} offset {offset}: {} of {} was copied again by {group}",
                         from.offset, from.p
                     )
                 });
             } else if last.is_some_and(|last| last > from.offset) {
                 report.found(Class::Reordered, || {
                     format!(
-                        "{p} offset {offset}: {} of {} comes late, by {group}",
+                        "{p} offset {offset}: {} of {} was copied out of order by {group}",
                         from.offset, from.p
                     )
                 });

@@ -6,7 +6,7 @@ const OTHER: &str = "source/1";
 const COPIES: &str = "copies/0";
 const GROUP: &str = "copiers";
 
-/// The positions of the entries of [`healthy`].
+/// Indices of the entries in [`healthy`].
 const FIRST: usize = 0;
 const ABORTED: usize = 1;
 const SECOND: usize = 2;
@@ -29,7 +29,7 @@ fn copy(v: u64, offset: u64, from: u64) -> Sent {
     Sent { from, ..sent(COPIES, v, offset) }
 }
 
-/// A transaction that begins at `began`, and whose end is asked for 5 later.
+/// Builds a transaction that starts at `start` and requests its commit or abort 5 ns later.
 fn transaction(w: &str, began: u64, outcome: Outcome, r: Vec<Sent>) -> Entry {
     let group = r.iter().any(|sent| sent.from.is_some()).then(|| GROUP.into());
     let (asked, ended, error) = (began + 5, began + 8, String::new());
@@ -54,8 +54,8 @@ fn at(offset: u64) -> Entry {
     Entry::Group { group: GROUP.into(), p: SOURCE.into(), offset }
 }
 
-/// Two committed transactions over two partitions with an aborted one between them, and two transactions that copy one
-/// partition. Markers have offsets, too.
+/// Two committed transactions over two partitions with an aborted one between them, and two
+/// transactions that copy one partition. Transaction markers also occupy offsets.
 fn healthy() -> Vec<Entry> {
     let first = vec![sent(SOURCE, 1, 0), sent(OTHER, 2, 0), sent(SOURCE, 3, 1)];
     let aborted = vec![sent(SOURCE, 4, 3)];
@@ -81,7 +81,7 @@ fn judge(history: &[Entry]) -> Report {
     check(history, Rules { committed_min: 2 })
 }
 
-/// The classes in a healthy history with some entries replaced.
+/// Returns the anomaly classes found in a healthy history with some entries replaced.
 fn with(changes: impl IntoIterator<Item = (usize, Entry)>) -> Vec<Class> {
     let mut history = healthy();
     for (position, entry) in changes {
@@ -90,7 +90,7 @@ fn with(changes: impl IntoIterator<Item = (usize, Entry)>) -> Vec<Class> {
     judge(&history).classes()
 }
 
-/// A transaction of the healthy history, changed.
+/// Returns a modified copy of a transaction from the healthy history.
 fn changed(position: usize, change: impl FnOnce(&mut Transaction)) -> (usize, Entry) {
     let mut entry = healthy().swap_remove(position);
     if let Entry::Transaction(transaction) = &mut entry {
@@ -117,7 +117,7 @@ fn a_line_of_a_client_is_read() {
 
 #[test]
 fn a_committed_transaction_that_is_not_there() {
-    // Its offsets are committed, and neither its records nor markers are to be seen.
+    // The transaction's offsets are committed, but its records and markers are missing.
     let gone = drain(COPIES, true, &[(0, 100), (1, 101)]);
     assert_eq!(with([(COPIES_DRAIN, gone)]), [Class::Lost, Class::OffsetsWithoutRecords]);
     let (all, gone) = (drain(OTHER, false, &[(0, 2)]), drain(OTHER, true, &[(0, 2)]));
@@ -149,16 +149,16 @@ fn a_transaction_of_which_nobody_knows_is_there_or_not() {
 
 #[test]
 fn a_record_of_an_aborted_transaction_is_read() {
-    // By a live consumer,
+    // Read by a consumer during the run.
     let read = poll(true, 60, &[(0, 1), (1, 3), (3, 4), (5, 5)]);
     assert_eq!(with([(POLL, read)]), [Class::AbortedRead]);
-    // by the last one,
+    // Read by the final consumer.
     let group = (OFFSET, at(2));
     let short = changed(COPIED_MORE, |it| it.outcome = Outcome::Unknown);
     let visible = drain(SOURCE, true, &[(0, 1), (1, 3), (3, 4), (5, 5)]);
     let classes = with([group, short, (DRAIN, visible)]);
     assert!(classes.contains(&Class::AbortedRead), "{classes:?}");
-    // and by a group that copies.
+    // Read by a copying group.
     let copied = changed(COPIED, |it| it.r[1].from = Some(Place { p: SOURCE.into(), offset: 3 }));
     assert_eq!(with([copied]), [Class::AbortedRead, Class::OffsetsWithoutRecords]);
 }
@@ -166,10 +166,10 @@ fn a_record_of_an_aborted_transaction_is_read() {
 #[test]
 fn a_record_is_read_before_its_transaction_is_decided() {
     assert_eq!(with([(POLL, poll(true, 34, &[(0, 1), (1, 3), (5, 5)]))]), [Class::PrematureRead]);
-    // Who wants everything may do so,
+    // A `read_uncommitted` consumer may read a record before its commit.
     let all = [(0, 1), (1, 3), (3, 4), (5, 5)];
     assert_eq!(with([(POLL, poll(false, 34, &all))]), []);
-    // but not before it was sent.
+    // No consumer may read a record before it was sent.
     assert_eq!(with([(POLL, poll(false, 29, &all))]), [Class::PrematureRead]);
     let early = changed(COPIED_MORE, |it| it.began = 34);
     assert_eq!(with([early]), [Class::PrematureRead]);
@@ -224,7 +224,7 @@ fn a_record_was_read_and_is_gone() {
 
 #[test]
 fn transactions_and_records_in_another_order() {
-    // Of two records of one transaction,
+    // Swap two records of one transaction.
     let records = changed(FIRST, |it| (it.r[0].v, it.r[2].v) = (3, 1));
     let swapped = [(0, 3), (1, 1), (5, 5)];
     let changes = [
@@ -234,7 +234,7 @@ fn transactions_and_records_in_another_order() {
         (DRAIN, drain(SOURCE, true, &swapped)),
     ];
     assert_eq!(with(changes), [Class::Reordered]);
-    // and of two transactions.
+    // Swap the records of two transactions.
     let swapped = [(0, 6), (2, 2)];
     let changes = [
         changed(FIRST, |it| it.r[1].offset = Some(2)),
@@ -264,7 +264,7 @@ fn a_group_that_goes_back() {
 #[test]
 fn records_without_their_offsets_and_offsets_without_their_records() {
     assert_eq!(with([(OFFSET, at(2))]), [Class::RecordsWithoutOffsets]);
-    // A group that nobody knows any more has committed nothing.
+    // A group that the broker no longer reports counts as having no committed offsets.
     let mut history = healthy();
     history.truncate(OFFSET);
     assert_eq!(judge(&history).count(Class::RecordsWithoutOffsets), 3);

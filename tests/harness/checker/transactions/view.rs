@@ -1,4 +1,5 @@
-//! A history of transactions by what was sent and by what is in the log, and what must hold for every record.
+//! Indexes a transaction history by sent value and by partition, and checks the per-record
+//! invariants.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -6,22 +7,22 @@ use super::{Class, Report};
 use crate::history::Instant;
 use crate::history::transactions::{Entry, Outcome, Sent, Transaction};
 
-/// What a fresh consumer found in a partition: values by their offsets.
+/// The values, by offset, that a fresh consumer read from a partition.
 #[derive(Default)]
 pub(super) struct Log {
     pub(super) records: BTreeMap<u64, u64>,
     end: u64,
 }
 
-/// One partition in the end.
+/// The final contents of one partition.
 #[derive(Default)]
 pub(super) struct Partition {
-    /// With what was aborted.
+    /// As read with `read_uncommitted`, including aborted records.
     pub(super) all: Option<Log>,
     pub(super) committed: Option<Log>,
 }
 
-/// What one live consumer read of one partition.
+/// What one consumer read from one partition during the run.
 struct Reading<'a> {
     reader: &'a str,
     p: &'a str,
@@ -29,13 +30,13 @@ struct Reading<'a> {
     polls: Vec<(Instant, &'a [(u64, u64)])>,
 }
 
-/// The whole history.
+/// The whole history, indexed for the checks.
 pub(super) struct View<'a> {
     pub(super) transactions: Vec<&'a Transaction>,
     sent: HashMap<u64, (&'a Transaction, &'a Sent)>,
     pub(super) partitions: BTreeMap<&'a str, Partition>,
     readings: Vec<Reading<'a>>,
-    /// Where each group goes on in a partition.
+    /// The committed offset of each group and partition.
     pub(super) groups: BTreeMap<(&'a str, &'a str), u64>,
 }
 
@@ -94,19 +95,20 @@ impl<'a> View<'a> {
         self.transactions.push(transaction);
     }
 
-    /// The transaction that sent a value, and the record that it sent.
+    /// Returns the transaction and the record that sent `value`.
     pub(super) fn sender(&self, value: u64) -> Option<(&'a Transaction, &'a Sent)> {
         self.sent.get(&value).copied()
     }
 
-    /// What is visible in the end of a partition, by offset.
+    /// Returns the offset and value of each record in partition `p` that is visible at the end of
+    /// the run.
     pub(super) fn visible(&self, p: &str) -> impl Iterator<Item = (u64, u64)> {
         let log = self.partitions.get(p).and_then(|partition| partition.committed.as_ref());
         log.into_iter().flat_map(|log| log.records.iter().map(|(offset, value)| (*offset, *value)))
     }
 }
 
-/// A value has one place, and a place one value.
+/// Checks that each value has one offset and each offset has one value.
 pub(super) fn places(view: &View<'_>, report: &mut Report) {
     let mut by_offset: BTreeMap<(&str, u64), BTreeSet<u64>> = BTreeMap::new();
     let mut see = |p, offset, value| {
@@ -147,7 +149,7 @@ pub(super) fn places(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// Everything was read in the end, up to the same offset in both ways.
+/// Checks that every partition was drained to the same end offset at both isolation levels.
 pub(super) fn ends(view: &View<'_>, report: &mut Report) {
     for (p, partition) in &view.partitions {
         match (&partition.all, &partition.committed) {
@@ -165,7 +167,8 @@ pub(super) fn ends(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// All of a transaction is visible, or nothing, as its client was told; and what was acknowledged is in the log either way.
+/// Checks that each transaction is visible entirely or not at all, matching the outcome its client
+/// received, and that every acknowledged record is stored either way.
 pub(super) fn decided(view: &View<'_>, report: &mut Report) {
     let values =
         |log: Option<&Log>| log.map(|log| log.records.values().copied().collect::<Vec<u64>>());
@@ -189,7 +192,7 @@ pub(super) fn decided(view: &View<'_>, report: &mut Report) {
             report.found(class, || {
                 let asked = transaction.asked;
                 format!(
-                    "{w}, end asked at {asked}: {} of {all} are missing, such as {:?}",
+                    "{w}, end requested at {asked}: {} of {all} are missing, such as {:?}",
                     missing.len(),
                     missing[0]
                 )
@@ -203,7 +206,8 @@ pub(super) fn decided(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// Who wants committed records gets no others, and none before they are.
+/// Checks that `read_committed` consumers see no aborted records and no records before their
+/// commit.
 pub(super) fn isolated(view: &View<'_>, report: &mut Report) {
     let mut aborted = BTreeSet::new();
     let mut judge =
@@ -248,7 +252,7 @@ pub(super) fn isolated(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// Nobody reads a record before its transaction has begun.
+/// Checks that no consumer reads a record before its transaction has started.
 pub(super) fn sent_before_read(view: &View<'_>, report: &mut Report) {
     for reading in view.readings.iter().filter(|reading| !reading.is_committed) {
         for (read, records) in &reading.polls {
@@ -264,7 +268,7 @@ pub(super) fn sent_before_read(view: &View<'_>, report: &mut Report) {
     }
 }
 
-/// What a writer sent later lies behind what it sent before, whatever became of either.
+/// Checks that each producer's records are stored in send order, regardless of transaction outcome.
 pub(super) fn ordered(view: &View<'_>, report: &mut Report) {
     for (p, partition) in &view.partitions {
         let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
@@ -273,14 +277,14 @@ pub(super) fn ordered(view: &View<'_>, report: &mut Report) {
             let writer = transaction.w.as_str();
             if let Some(before) = newest.insert(writer, *value).filter(|before| before > value) {
                 report.found(Class::Reordered, || {
-                    format!("{p} offset {offset}: {value} of {writer} lies behind {before}")
+                    format!("{p} offset {offset}: {value} of {writer} comes after {before}")
                 });
             }
         }
     }
 }
 
-/// Every consumer reads what there is in the end, from its beginning, once and in order.
+/// Checks that every consumer read the final log from its start, exactly once and in order.
 pub(super) fn polls(view: &View<'_>, report: &mut Report) {
     for Reading { reader, p, is_committed, polls } in &view.readings {
         let partition = view.partitions.get(p);
@@ -292,7 +296,7 @@ pub(super) fn polls(view: &View<'_>, report: &mut Report) {
         for (offset, value) in polls.iter().flat_map(|(_, records)| *records) {
             let Some(here) = places.get(offset).copied() else {
                 let outcome = view.sender(*value).map(|(transaction, _)| transaction.outcome);
-                // Of an aborted transaction it should not have been read at all, which is another class.
+                // A read of an aborted record is already reported as `AbortedRead`.
                 if !is_committed || outcome != Some(Outcome::Aborted) {
                     report.found(Class::Vanished, || {
                         format!("{p} offset {offset}: {value}, read by {reader}")

@@ -1,4 +1,4 @@
-//! What clients ask of groups that are not classic (KIP-848, KIP-932, KIP-1071), one request for each API.
+//! One request for each API of the non-classic group types (KIP-848, KIP-932, KIP-1071).
 
 use protocol::ErrorCode;
 use protocol::kafka::Api;
@@ -36,7 +36,7 @@ use super::super::{GROUP, TOPIC};
 use super::ask;
 use crate::wire::Client;
 
-/// Asks as any client would, and gives the code that says what became of it.
+/// Sends a typical request for `api` and returns its error code.
 pub(super) fn code(client: &mut Client, api: Api) -> ErrorCode {
     match api {
         Api::ConsumerGroupHeartbeat => {

@@ -1,7 +1,8 @@
-//! Runs by programs of ours in Java (`bench/peers/java`).
+//! Runs that use the Java programs in `bench/peers/java`.
 //!
-//! One virtual machine drives both sides through all runs of a workload, so that it is warm when things count. It says when that
-//! begins and when it is over, and only what the broker did between the two is charged.
+//! One JVM drives both systems through all runs of a workload, so it stays warm. The program
+//! reports the start and end of each measurement, and only the broker's usage in between is
+//! counted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,16 +23,16 @@ use crate::plan::{Program, Told};
 use crate::run::{LOOK, Measured, Session, figures, rest, sync};
 use crate::system::{self, System};
 
-/// For both sides together: compilers of a virtual machine need some time until they are done with a program.
+/// Warm-up time for the JIT compiler, shared by both systems.
 const WARM_UP_SECONDS: f64 = 6.0;
-/// For each run: its clients are new, and so is its topic.
+/// Warm-up time per run, since each run has new clients and a new topic.
 const WARM_UP_MS: f64 = 500.0;
 
-/// As Kafka's own tools are started, with more memory.
+/// The JVM options of Kafka's tools, with a larger heap.
 const JVM: [&str; 4] = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"];
 
 impl Stage<'_> {
-    /// Fills what is only read, and warms up.
+    /// Pre-fills the backlog topic, if any, and warms up the JVM.
     pub(super) fn prepare_program(
         &mut self,
         system: System,
@@ -104,18 +105,18 @@ impl Stage<'_> {
     }
 }
 
-/// A virtual machine with one program; ended when dropped.
+/// A JVM running one program; killed on drop.
 pub(super) struct Process {
     child: Child,
     input: ChildStdin,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-/// What a program says of a run.
+/// A program's report for one run.
 #[derive(Debug, Deserialize)]
 struct Said {
     figures: BTreeMap<String, f64>,
-    /// How long each of something took.
+    /// Latency samples in nanoseconds, by name.
     nanos: BTreeMap<String, Vec<u64>>,
 }
 
@@ -132,12 +133,12 @@ impl Process {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn()?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let (Some(input), Some(output)) = (input, output) else {
-            return Err(PeersError::Client("a program without input or output".into()));
+            return Err(PeersError::Client("the Java process has no stdin or stdout pipe".into()));
         };
         Ok(Self { child, input, lines: BufReader::new(output).lines() })
     }
 
-    /// One run, and what the broker used while it counted.
+    /// Performs one run and measures the broker's usage during its measurement window.
     fn measure(
         &mut self,
         session: &Session,
@@ -191,7 +192,7 @@ impl Drop for Process {
     }
 }
 
-/// The folder of their classes.
+/// Compiles the Java programs and returns the class directory.
 fn compiled() -> Result<PathBuf, PeersError> {
     let classes = system::scratch().join("classes");
     let sources = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("java"))?;

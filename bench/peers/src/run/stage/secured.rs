@@ -1,4 +1,4 @@
-//! Runs by clients that come through TLS and log in.
+//! Runs with clients that use TLS and SASL.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl Stage<'_> {
         door: Door,
     ) -> Result<Measured, PeersError> {
         let doors = self.session.doors.get(&system).cloned();
-        let doors = doors.ok_or_else(|| PeersError::Plan("a broker without doors".into()))?;
+        let doors = doors.ok_or_else(|| PeersError::Plan("the broker has no secured listeners".into()))?;
         let seconds = Duration::from_secs_f64(self.amount);
         let (address, ca) = (doors.address(door), doors.ca.clone());
         match load {
@@ -82,7 +82,7 @@ impl Stage<'_> {
     }
 }
 
-/// The same topic by another way in.
+/// Returns the same target, reached through another listener.
 fn at(target: &Target, doors: &Doors, door: Door) -> Target {
     Target { bootstrap: doors.address(door), ..target.clone() }
 }

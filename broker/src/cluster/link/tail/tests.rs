@@ -1,4 +1,4 @@
-//! Batches in any cut, snapshots in parts, and what must be refused.
+//! Tests for overlapping batches, multi-part snapshots and invalid responses.
 
 use metadata::snapshot;
 
@@ -8,7 +8,7 @@ fn feature(level: i16) -> Record {
     Record::FeatureLevel { name: format!("feature.{level}"), level }
 }
 
-/// One batch of the log whose first record stands at `start`.
+/// Builds a metadata batch with base offset `start`.
 fn batch(start: i64, records: &[Record]) -> Vec<u8> {
     let mut bytes = Vec::new();
     log::write_batch(records, 0, &mut bytes).unwrap();
@@ -37,7 +37,7 @@ fn records_count_once_however_often_they_come() {
 fn a_gap_is_refused_and_changes_nothing() {
     let mut tail = Tail::default();
     let error = tail.take(answer(1, 2), &batch(1, &[feature(1)])).unwrap_err();
-    assert!(error.contains("left out"), "{error}");
+    assert!(error.contains("are missing"), "{error}");
     assert_eq!(tail.image(), &Image::new());
 }
 
@@ -48,7 +48,7 @@ fn a_snapshot_comes_in_parts_and_begins_anew_when_it_was_replaced() {
         image.apply(&feature(level)).unwrap();
     }
     let batches = snapshot::write(&image, 0).unwrap();
-    assert!(batches.len() > 1, "the snapshot is meant to have parts");
+    assert!(batches.len() > 1, "the test needs a multi-part snapshot");
     let of = u32::try_from(batches.len()).unwrap();
     let part = |first: u32| FollowAnswer {
         start: 0,
@@ -60,7 +60,7 @@ fn a_snapshot_comes_in_parts_and_begins_anew_when_it_was_replaced() {
     let question = tail.question(BrokerId::new(1).unwrap());
     assert_eq!(question.part, Some((image.version().get(), 1)));
     assert!(tail.is_reading());
-    // Another coordinator has another snapshot, and sends it from the beginning.
+    // A different coordinator has a different snapshot and sends it from the start.
     assert_eq!(tail.take(part(0), &batches[0]), Ok(News::Nothing));
     for (first, batch) in (1..).zip(&batches[1..]) {
         let news = tail.take(part(first), batch).unwrap();
@@ -68,5 +68,5 @@ fn a_snapshot_comes_in_parts_and_begins_anew_when_it_was_replaced() {
         assert_eq!(news, expected);
     }
     assert_eq!(tail.image(), &image);
-    assert!(tail.take(part(1), &batches[0]).is_err(), "a part whose beginning is missing");
+    assert!(tail.take(part(1), &batches[0]).is_err(), "a part without its predecessors is rejected");
 }

@@ -1,4 +1,4 @@
-//! What members are sent of batches that were looked into.
+//! Tests of splitting batches and sending only their acquired records.
 
 use protocol::batch::builder::BatchBuilder;
 use protocol::{LeaderEpoch, Offset};
@@ -10,13 +10,13 @@ use crate::coordinators::shares::settings::Reset;
 use crate::coordinators::shares::window::Rules;
 use crate::partitions::read::walk::Walk;
 
-/// Batches of ten records each, in pieces of so many bytes.
+/// Builds `batches` batches of ten records each, split into pieces of `size` bytes.
 fn pieces(batches: i64, compression: Compression, size: usize) -> Vec<Piece> {
     let mut all = Vec::new();
     for number in 0..batches {
         let mut builder = BatchBuilder::new(compression);
         for at in 0..10_u8 {
-            // One of them is a tombstone.
+            // The first record is a tombstone.
             let value = [at; 20];
             let value = (at > 0).then_some(&value[..]);
             builder.append(Some(&[at]), value, &[], 7 + i64::from(at)).expect("a small record");
@@ -30,7 +30,7 @@ fn pieces(batches: i64, compression: Compression, size: usize) -> Vec<Piece> {
     all.chunks(size).map(|part| Piece::Bytes(Bytes::copy_from_slice(part))).collect()
 }
 
-/// Every record by its offset, timestamp, key and value.
+/// The offset, timestamp, key and value of each record.
 type Seen = Vec<(i64, i64, Vec<u8>, Option<Vec<u8>>)>;
 
 fn seen(pieces: &[Piece]) -> Vec<Seen> {
@@ -63,12 +63,12 @@ fn a_member_gets_little_of_a_batch_without_the_rest() {
         let sent = seen(&cut_out(&pieces, &lies, &acquired, &opened));
         let offsets: Vec<Vec<i64>> =
             sent.iter().map(|batch| batch.iter().map(|it| it.0).collect()).collect();
-        // Most of the second one is wanted, and nobody has looked into the last one.
+        // The second batch is mostly acquired and the last was not decoded, so both are sent whole.
         let expected =
             [vec![0, 3, 4], (10..20).collect(), vec![38, 39], (40..50).collect::<Vec<i64>>()];
         assert_eq!(offsets, expected, "{compression:?} in pieces of {size}");
         let all: Seen = seen(&pieces).concat();
-        assert!(sent.concat().iter().all(|it| all.contains(it)), "records are what they were");
+        assert!(sent.concat().iter().all(|it| all.contains(it)), "records are unchanged");
     }
 }
 
@@ -108,6 +108,6 @@ fn records_that_were_seen_are_found_again_where_they_were() {
     let seen = [places[1], places[4]];
     let expected = [Batch::closed(0, 2), all[2], Batch::closed(4, 8), all[6]];
     assert_eq!(again(&first, &lies[0], &seen, (&settings, now)), Some(expected.to_vec()));
-    // Compaction has put another batch in its place.
+    // Compaction has replaced the batch, so the noted ranges are stale.
     assert_eq!(again(&second, &lies[1], &seen, (&settings, now)), None);
 }

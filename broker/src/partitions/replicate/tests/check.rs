@@ -1,15 +1,16 @@
-//! What must hold at every step (`docs/replication.md` 5), and what clients see.
+//! Checks the replication invariants (`docs/replication.md` 5) and the client-visible guarantees at
+//! every step.
 
 use metadata::control::Lost;
 
 use super::cluster::{Cluster, Role};
 use super::disk::Item;
 
-/// What is known to be committed, and what clients were told.
+/// Tracks the committed records and the offsets exposed to clients.
 pub(super) struct Witness {
-    /// By partition: everything that any leader has ever called committed.
+    /// Per partition: every record that any leader has reported as committed.
     committed: Vec<Vec<Item>>,
-    /// By partition: the newest epoch of which a client has heard, and the end of the log that it was told.
+    /// Per partition: the newest leader epoch and the latest offset that a client has seen.
     told: Vec<(i32, i64)>,
 }
 
@@ -25,7 +26,7 @@ impl Witness {
         }
     }
 
-    /// V5 begins here: what one leader called committed is what every other one calls so.
+    /// Part of V5: all leaders agree on the committed records.
     fn note_committed(&mut self, cluster: &Cluster, part: usize) {
         let known = &mut self.committed[part];
         for node in &cluster.nodes {
@@ -34,20 +35,21 @@ impl Witness {
             let committed = leader.high_watermark().get();
             while (known.len() as i64) < committed {
                 let item = replica.disk.item(known.len() as i64);
-                known.push(item.expect("a leader has what it calls committed"));
+                known.push(item.expect("a leader has all its committed records"));
             }
             if committed > replica.disk.start {
                 let last = replica.disk.item(committed - 1);
                 assert_eq!(
                     last,
                     Some(known[committed as usize - 1]),
-                    "V5: two truths at {committed}"
+                    "V5: leaders disagree on the committed record at {committed}"
                 );
             }
         }
     }
 
-    /// V1, V2 and V6: whoever is in the agreed in-sync set, or eligible, has all that is committed on its disk.
+    /// V1, V2 and V6: every ISR member and eligible leader replica has all committed records on
+    /// disk.
     fn check_members(&self, cluster: &Cluster, part: usize) {
         let known = &self.committed[part];
         let Some(last) = known.last() else { return };
@@ -55,7 +57,7 @@ impl Witness {
         for member in seats.in_sync.iter().chain(&seats.eligible) {
             let node = &cluster.nodes[member.get() as usize];
             if node.lost != Lost::Nothing {
-                // It is down, and will say so before anybody asks it for anything.
+                // The broker is down and reports its loss before it can be elected.
                 continue;
             }
             let disk = &node.replicas[part].disk;
@@ -71,7 +73,8 @@ impl Witness {
         }
     }
 
-    /// V4: two logs that have a record of the same offset and epoch are equal up to it.
+    /// V4: if two logs have a record with the same offset and epoch, they are identical up to that
+    /// record.
     pub(super) fn compare_logs(cluster: &Cluster) {
         for part in 0..cluster.parts {
             let disks: Vec<_> =
@@ -90,8 +93,8 @@ impl Witness {
         }
     }
 
-    /// A client asks a leader where the log ends, and believes nobody who leads in an older epoch than one it has
-    /// heard of.
+    /// Models a client that queries the latest offset and ignores leaders with an older epoch than
+    /// it has seen.
     pub(super) fn ask_for_end(&mut self, cluster: &mut Cluster, at: usize, part: usize) {
         let Role::Leads { leader, .. } = &cluster.nodes[at].replicas[part].role else { return };
         let told = &mut self.told[part];
@@ -99,19 +102,20 @@ impl Witness {
             return;
         }
         if !leader.is_current() {
-            cluster.marks.note("a new leader did not know yet what is committed");
+            cluster.marks.note("a new leader's high watermark was not yet current");
             return;
         }
         let end = leader.high_watermark().get();
-        assert!(end >= told.1, "V5: a client was told {}, and now {end}", told.1);
+        assert!(end >= told.1, "V5: a client saw latest offset {}, and now sees {end}", told.1);
         *told = (leader.epoch().get(), end);
     }
 
-    /// In the end, when all is well, everybody has everything: nothing acknowledged is lost, doubled or out of order.
+    /// Final check after healing: all replicas are complete, and no acknowledged record is lost,
+    /// duplicated or reordered.
     pub(super) fn finish(&self, cluster: &Cluster) {
         for part in 0..cluster.parts {
             let seats = cluster.seats(part);
-            assert_eq!(seats.in_sync.len(), seats.replicas.len(), "not everybody is in sync again");
+            assert_eq!(seats.in_sync.len(), seats.replicas.len(), "not all replicas rejoined the ISR");
             for node in &cluster.nodes {
                 let disk = &node.replicas[part].disk;
                 let first = &cluster.nodes[0].replicas[part].disk;
@@ -123,7 +127,7 @@ impl Witness {
                 let mut sorted = values.clone();
                 sorted.sort_unstable();
                 sorted.dedup();
-                assert_eq!(sorted.len(), values.len(), "a record is there twice");
+                assert_eq!(sorted.len(), values.len(), "a record is duplicated");
                 for (offset, value) in &cluster.acked[part] {
                     let there = disk.item(*offset).map(|it| it.value);
                     assert!(

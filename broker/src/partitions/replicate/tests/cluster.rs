@@ -1,5 +1,5 @@
-//! A cluster of the machines alone: brokers with disks, the real rules of the controller, and a network that loses,
-//! delays, doubles and reorders.
+//! A model cluster built from the state machines alone: brokers with disks, the real controller
+//! logic, and a network that drops, delays, duplicates and reorders messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,18 +21,18 @@ use crate::partitions::replicate::follower::{Follower, Next, Told};
 use crate::partitions::replicate::leader::{Agreed, IsrRequest, Leader, Speaker};
 
 const TOPIC: TopicId = TopicId::new([1; 16]);
-/// Records that one answer carries at most.
+/// Maximum number of records in one fetch response.
 const BATCH: usize = 4;
-/// How long a follower may be behind.
+/// Maximum time that a follower may lag.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 pub(super) enum Role {
     Idle,
     Leads {
         leader: Box<Leader>,
-        /// The request under way, to be repeated, and the link it was last sent over.
+        /// The in-flight ISR request, kept for resending, and the connection it was last sent on.
         request: Option<(IsrRequest, u64)>,
-        /// Offsets after records whose writers wait for them to be committed.
+        /// End offsets of the records whose producers are waiting for the commit.
         waiting: Vec<i64>,
     },
     Follows(Follower),
@@ -47,14 +47,14 @@ pub(super) struct Replica {
 pub(super) struct Node {
     pub(super) id: BrokerId,
     pub(super) is_up: bool,
-    /// Its registration, once it knows it.
+    /// The broker epoch, once registered.
     pub(super) epoch: Option<i64>,
     directory: u8,
-    /// What it must say it lost when it registers.
+    /// The data loss that the broker must report when it registers.
     pub(super) lost: Lost,
-    /// Records of the metadata log that it has applied.
+    /// Number of metadata records that the broker has applied.
     applied: usize,
-    /// Its newest connection to the controller, and to other brokers.
+    /// Ids of the broker's newest connection to the controller and to other brokers.
     link: u64,
     session: u64,
     pub(super) replicas: Vec<Replica>,
@@ -103,10 +103,10 @@ pub(super) struct Cluster {
     links: BTreeMap<usize, u64>,
     network: Vec<Packet>,
     next_value: u32,
-    /// Appends with acks=all that were answered with success: offset and value, by partition.
+    /// Per partition: offset and value of every acknowledged `acks=all` append.
     pub(super) acked: Vec<Vec<(i64, u32)>>,
     pub(super) marks: Marks,
-    /// Nothing goes wrong any more.
+    /// Whether fault injection has stopped.
     pub(super) is_calm: bool,
 }
 
@@ -192,7 +192,7 @@ impl Cluster {
                 other => super::trace(|| format!("decided {other:?}")),
             }
         }
-        self.image.apply_all(&records).expect("the rules keep to the image");
+        self.image.apply_all(&records).expect("the controller's records apply to the image");
         self.log.extend(records);
     }
 
@@ -203,7 +203,7 @@ impl Cluster {
         reply
     }
 
-    /// A broker that has started registers; it goes on from what was decided up to then.
+    /// Registers a started broker and applies the metadata decided so far.
     pub(super) fn register(&mut self, at: usize) {
         let node = &self.nodes[at];
         let mut directory = [node.directory; 16];
@@ -224,11 +224,11 @@ impl Cluster {
         };
         let is_known = self.image.topic(TOPIC).is_some();
         if is_known && lost != Lost::Nothing && (0..self.parts).any(last) {
-            self.marks.note("the last one in sync had lost records");
+            self.marks.note("the last in-sync replica had lost records");
         }
         let reply = self.decide(Command::RegisterBroker(Registration { broker, lost }));
         let Reply::Registered(registered) = reply else {
-            unreachable!("it answers what was asked")
+            unreachable!("the reply matches the command")
         };
         let Ok(epoch) = registered else {
             self.marks.note("a new disk had to wait until the old one was fenced");
@@ -263,18 +263,18 @@ impl Cluster {
         }
     }
 
-    /// What the cluster has decided for a partition.
+    /// The partition's state in the controller's metadata.
     pub(super) fn seats(&self, part: usize) -> &Partition {
         let TopicPartition { topic, index } = place(part);
         self.image.partition(topic, index).expect("it was created")
     }
 
-    /// A broker applies the next records, `most` of them.
+    /// Applies up to `max_count` further metadata records on a broker.
     pub(super) fn apply(&mut self, at: usize, most: usize) {
         let from = self.nodes[at].applied;
         let to = self.log.len().min(from.saturating_add(most));
         self.nodes[at].applied = to;
-        // Of several records of a partition it is enough to see the last.
+        // Only the last record of each partition matters.
         let mut newest = BTreeMap::new();
         for record in &self.log[from..to] {
             if let Record::Partition(record) = record {
@@ -323,7 +323,7 @@ impl Cluster {
         }
     }
 
-    /// How many members the in-sync set of a partition must have.
+    /// The partition's effective minimum ISR size.
     pub(super) fn in_sync_min(&self, part: usize) -> usize {
         self.seats(part).in_sync_min(self.configured_min())
     }
@@ -333,12 +333,12 @@ impl Cluster {
         topic.configs["min.insync.replicas"].parse().expect("a number")
     }
 
-    /// A client appends with acks=all at a broker that believes to lead.
+    /// Appends a record with `acks=all` on a broker that considers itself the leader.
     pub(super) fn append(&mut self, at: usize, part: usize) {
         let Replica { disk, role } = &mut self.nodes[at].replicas[part];
         let Role::Leads { leader, waiting, .. } = role else { return };
         if !leader.has_enough() {
-            self.marks.note("an append was refused for want of replicas");
+            self.marks.note("an append was rejected for too few in-sync replicas");
             return;
         }
         self.next_value += 1;
@@ -346,7 +346,7 @@ impl Cluster {
         waiting.push(disk.end_offset());
     }
 
-    /// A sync begins or ends.
+    /// Completes the running sync and starts the next one.
     pub(super) fn sync(&mut self, at: usize, part: usize) {
         let disk = &mut self.nodes[at].replicas[part].disk;
         disk.synced = disk.synced.max(disk.syncing);
@@ -354,7 +354,7 @@ impl Cluster {
         self.advance(at, part);
     }
 
-    /// A leader looks at what is committed, and answers those who wait for it.
+    /// Advances a leader's high watermark and acknowledges the committed appends.
     fn advance(&mut self, at: usize, part: usize) {
         let Replica { disk, role } = &mut self.nodes[at].replicas[part];
         let Role::Leads { leader, waiting, .. } = role else { return };
@@ -368,13 +368,13 @@ impl Cluster {
         let (done, left) = waiting.drain(..).partition(|end: &i64| *end <= committed);
         *waiting = left;
         let acked = done.into_iter().map(|end| {
-            let item = disk.item(end - 1).expect("what is committed is there");
+            let item = disk.item(end - 1).expect("the leader has every committed record");
             (end - 1, item.value)
         });
         self.acked[part].extend(acked);
     }
 
-    /// A follower asks its leader, or tells it what is on its disk: both is one.
+    /// Sends a follower's fetch, which also reports its durable offset.
     pub(super) fn ask(&mut self, at: usize, part: usize) {
         let node = &self.nodes[at];
         let (Some(broker_epoch), Replica { disk, role }) = (node.epoch, &node.replicas[part])
@@ -388,14 +388,15 @@ impl Cluster {
         self.network.push(Packet::Ask { to, part, speaker, position });
     }
 
-    /// A leader looks at its in-sync set.
+    /// Lets a leader check its ISR and send a change request.
     pub(super) fn request(&mut self, at: usize, part: usize) {
         let node = &mut self.nodes[at];
         let (link, Some(epoch)) = (node.link, node.epoch) else { return };
         let Replica { disk, role } = &mut node.replicas[part];
         let Role::Leads { leader, request, .. } = role else { return };
         if request.is_none() {
-            // What it knows of the others may be old, so it is not asked who serves.
+            // The leader's view of the other brokers may be stale, so treat every replica as
+            // eligible.
             let asked_for = leader.request(self.now, disk.end(), PATIENCE, |_| true);
             *request = asked_for.map(|request| (request, u64::MAX));
         }
@@ -408,8 +409,8 @@ impl Cluster {
         }
     }
 
-    /// A broker gives up its connections and makes new ones. What was sent over the old ones may still arrive, but the
-    /// controller takes nothing more over a connection once it has heard from a newer one.
+    /// Replaces a broker's connections. Messages sent on the old ones may still arrive, but the
+    /// controller ignores an old connection once a newer one has been used.
     pub(super) fn reconnect(&mut self, at: usize) {
         super::trace(|| format!("reconnect {at}"));
         let node = &mut self.nodes[at];
@@ -418,7 +419,7 @@ impl Cluster {
         self.links.insert(at, node.link);
     }
 
-    /// The network delivers something, or loses it.
+    /// Delivers or drops one random packet.
     pub(super) fn deliver(&mut self) {
         if self.network.is_empty() {
             return;
@@ -428,7 +429,7 @@ impl Cluster {
             if self.dice.one_in(12) {
                 return;
             }
-            // What the controller is asked to decide it hears once over each connection.
+            // Controller requests are never duplicated on one connection.
             let may_repeat = matches!(packet, Packet::Ask { .. } | Packet::Answer { .. });
             if may_repeat && self.dice.one_in(12) {
                 self.network.push(packet.clone());
@@ -474,19 +475,19 @@ impl Cluster {
                 match standing {
                     Ok(Standing::Meets) => (told, disk.from(position.end.get(), BATCH)),
                     Ok(Standing::Parts { epoch, end }) => {
-                        self.marks.note("two logs parted");
+                        self.marks.note("two logs diverged");
                         (Told { parts: Some((epoch, end)), ..told }, Vec::new())
                     }
                     Ok(Standing::Outside) => (nothing(ErrorCode::OffsetOutOfRange), Vec::new()),
                     Err(error) => {
                         self.marks.note(match error {
                             ErrorCode::FencedLeaderEpoch => {
-                                "a follower of an older epoch was refused"
+                                "a follower with an older epoch was rejected"
                             }
                             ErrorCode::UnknownLeaderEpoch => {
-                                "a leader did not know that it was replaced"
+                                "a replaced leader was still acting as leader"
                             }
-                            _ => "a process that is gone was refused",
+                            _ => "a request from a dead process was rejected",
                         });
                         (nothing(error), Vec::new())
                     }
@@ -522,18 +523,18 @@ impl Cluster {
                 disk.truncate(to.get());
             }
             Next::BeginAt(start) => {
-                self.marks.note("a follower began anew where its leader's log starts");
+                self.marks.note("a follower restarted at its leader's log start offset");
                 disk.begin_at(start.get());
             }
             Next::Rest | Next::Nothing => return,
         }
-        // There may be more.
+        // Fetch again, because more records may be available.
         self.ask(at, part);
     }
 
     fn requested(&mut self, from: usize, epoch: i64, link: u64, part: usize, request: IsrRequest) {
         if self.links[&from] != link {
-            self.marks.note("a request came over a connection that had been given up");
+            self.marks.note("a request arrived on an abandoned connection");
             return;
         }
         let change = InSyncChange {
@@ -545,17 +546,17 @@ impl Cluster {
         let broker = self.nodes[from].id;
         let requests = AlterInSync { broker, broker_epoch: epoch, changes: vec![change] };
         let Reply::InSync(mut states) = self.decide(Command::AlterInSync(requests)) else {
-            unreachable!("it answers what was asked")
+            unreachable!("the reply matches the command")
         };
         let state = states.pop().expect("one for each change");
         match &state {
-            Ok(_) => self.marks.note("an in-sync set was changed by its leader"),
+            Ok(_) => self.marks.note("a leader changed an ISR"),
             Err(refusal) => self.marks.note(match refusal.code {
                 ErrorCode::InvalidUpdateVersion | ErrorCode::FencedLeaderEpoch => {
-                    "a request was refused as stale"
+                    "an ISR request was rejected as stale"
                 }
-                ErrorCode::IneligibleReplica => "a replica was refused that does not serve",
-                _ => "a request was refused",
+                ErrorCode::IneligibleReplica => "a fenced replica was rejected as ineligible",
+                _ => "an ISR request was rejected",
             }),
         }
         self.network.push(Packet::Granted { to: from, link, part, request, state });
@@ -577,14 +578,14 @@ impl Cluster {
             return;
         }
         *pending = None;
-        // What was granted comes with the metadata.
+        // An accepted change arrives through the metadata.
         if let Err(refusal) = state {
             leader.refused(now, refusal.code);
         }
         self.advance(at, part);
     }
 
-    /// A broker loses its power.
+    /// Simulates a power loss on a broker.
     pub(super) fn crash(&mut self, at: usize) {
         super::trace(|| format!("crash {at}"));
         let node = &mut self.nodes[at];
@@ -595,14 +596,14 @@ impl Cluster {
         }
     }
 
-    /// It comes back; it registers later.
+    /// Restarts a broker, which registers later.
     pub(super) fn start(&mut self, at: usize) {
         super::trace(|| format!("start {at}"));
         self.nodes[at].is_up = true;
         self.reconnect(at);
     }
 
-    /// While it is down it gets an empty disk.
+    /// Replaces a stopped broker's disk with an empty one.
     pub(super) fn wipe(&mut self, at: usize) {
         super::trace(|| format!("wipe {at}"));
         let node = &mut self.nodes[at];
@@ -614,7 +615,7 @@ impl Cluster {
         self.marks.note("a broker came back with an empty disk");
     }
 
-    /// While it is down, one of its logs loses its end.
+    /// Removes records from the end of one log of a stopped broker.
     pub(super) fn damage(&mut self, at: usize, part: usize) {
         let node = &mut self.nodes[at];
         if node.lost != Lost::Nothing {
@@ -628,7 +629,7 @@ impl Cluster {
         self.marks.note("a log lost records that were on its disk");
     }
 
-    /// Old records go, as far as they are committed.
+    /// Deletes a random prefix of the committed records.
     pub(super) fn trim(&mut self, at: usize, part: usize) {
         let Replica { disk, role } = &mut self.nodes[at].replicas[part];
         let Role::Leads { leader, .. } = role else { return };

@@ -1,10 +1,10 @@
-//! A log as replicas see it, with a disk that keeps exactly what was synced.
+//! A model of a replica's log, whose disk retains exactly the synced records.
 
 use protocol::{LeaderEpoch, Offset};
 
 use crate::partitions::replicate::ends::Ends;
 
-/// A record: who led when it came, and what it says.
+/// A record: its leader epoch and its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) epoch: i32,
@@ -15,13 +15,13 @@ pub(super) struct Item {
 pub(super) struct Disk {
     pub(super) start: i64,
     items: Vec<Item>,
-    /// Epochs and where they began, as the store keeps them.
+    /// Leader epochs and their start offsets, as in the real store.
     epochs: Vec<(i32, i64)>,
-    /// Everything below is synced.
+    /// Every record below this offset is synced.
     pub(super) synced: i64,
-    /// A sync under way covers everything below.
+    /// The running sync covers every record below this offset.
     pub(super) syncing: i64,
-    /// The high watermark as it was last written down.
+    /// The last persisted high watermark.
     pub(super) high_watermark: i64,
 }
 
@@ -40,7 +40,7 @@ impl Disk {
     }
 
     pub(super) fn push(&mut self, item: Item) {
-        // Newer epochs that wrote nothing: this broker led in them.
+        // Drop newer epochs without records, in which this broker was the leader.
         let end = self.end_offset();
         self.epochs.retain(|(epoch, start)| *epoch <= item.epoch || *start < end);
         self.begin_epoch(item.epoch);
@@ -70,7 +70,7 @@ impl Disk {
     }
 
     pub(super) fn trim(&mut self, to: i64) {
-        let gone = usize::try_from(to - self.start).expect("it rises");
+        let gone = usize::try_from(to - self.start).expect("the log start offset only increases");
         self.items.drain(..gone);
         self.start = to;
         self.high_watermark = self.high_watermark.max(to);
@@ -81,7 +81,7 @@ impl Disk {
         }
     }
 
-    /// The power is gone.
+    /// Simulates a power loss: drops the unsynced records.
     pub(super) fn crash(&mut self) {
         self.truncate(self.synced);
     }

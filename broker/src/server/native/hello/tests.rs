@@ -1,4 +1,4 @@
-//! Who is let in.
+//! Tests of the handshake's version and cluster id checks.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Pages of a long list of topics.
+//! Tests for paginating a long list of topics.
 
 use metadata::Record;
 use metadata::record::PartitionRecord;
@@ -6,7 +6,7 @@ use protocol::{LeaderEpoch, PartitionIndex};
 
 use super::*;
 
-/// An image of topics, each a name and its number of partitions.
+/// Builds an image from topic names and partition counts.
 fn image(topics: &[(String, i32)]) -> Image {
     let mut image = Image::new();
     let broker = BrokerId::new(1).unwrap();
@@ -32,7 +32,7 @@ fn image(topics: &[(String, i32)]) -> Image {
     image
 }
 
-/// The names on each page.
+/// Returns the topic names on each page.
 fn pages(image: &Image, with_partitions: bool) -> Vec<Vec<String>> {
     let (mut pages, mut after) = (Vec::new(), "");
     loop {
@@ -65,7 +65,7 @@ fn pages_hold_every_topic_once_and_in_order() {
 
 #[test]
 fn a_page_ends_by_its_bytes_but_has_one_topic_at_least() {
-    // 24 bytes a partition: the first topic alone is more than a page, the next two fit one.
+    // At 24 bytes per partition, the first topic exceeds a page and the next two fit in one.
     let image = image(&[("a".into(), 50_000), ("b".into(), 20_000), ("c".into(), 20_000)]);
     assert_eq!(pages(&image, true), [vec!["a".to_owned()], vec!["b".into(), "c".into()]]);
     assert_eq!(pages(&image, false).len(), 1);

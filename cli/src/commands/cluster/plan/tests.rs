@@ -1,4 +1,5 @@
-//! Plans: nothing without need, new brokers take their share, drained ones are empty, racks stay apart.
+//! Tests for the reassignment planner: balancing, draining, rack awareness and replication factor
+//! changes.
 
 use super::*;
 
@@ -79,5 +80,5 @@ fn replicas_are_added_and_taken_away_without_a_change_of_leaders() {
     let shrunk = plan(&all, &brokers, &[4].into(), Some(2)).unwrap();
     assert!(shrunk.iter().all(|it| it.to.len() == 2 && !it.to.contains(&4)), "{shrunk:?}");
     let error = plan(&all, &brokers, &BTreeSet::new(), Some(5)).unwrap_err();
-    assert_eq!(error, "5 replicas: there are 4 brokers to hold them");
+    assert_eq!(error, "replication factor 5 must be between 1 and the number of available brokers (4)");
 }

@@ -1,4 +1,4 @@
-//! What the writer leaves out and the records together are the declared response, byte for byte.
+//! Checks that `FetchWriter` output with the records spliced in equals the encoded `FetchResponse`.
 
 use super::*;
 use crate::kafka::Api;
@@ -9,7 +9,7 @@ fn versions() -> impl Iterator<Item = Version> {
     Api::Fetch.served().map(|number| Api::Fetch.version(number).expect("a served version"))
 }
 
-/// Writes the response with its records outside, then puts the two together as a gathering send would.
+/// Encodes the response with `FetchWriter` and splices the records in, as a vectored send would.
 fn gathered(response: &FetchResponse<'_>, version: Version) -> Result<Vec<u8>, EncodeError> {
     let mut buffer = b"before".to_vec();
     let head = FetchHead {
@@ -51,7 +51,8 @@ fn check(response: &FetchResponse<'_>, version: Version) {
 #[test]
 fn head_and_records_are_the_declared_response() {
     for version in versions() {
-        // Full, then with each part at its default, for the tag sections depend on it.
+        // Test a full response, then reset each tagged field, because defaults change the tag
+        // sections.
         let full = || FetchResponse::sample(&mut Sampler::new(true, false), version);
         check(&full(), version);
         let mut response = full();

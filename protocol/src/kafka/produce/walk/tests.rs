@@ -1,4 +1,4 @@
-//! The walk and the declared message agree on every input; and what they cost.
+//! Checks that `ProduceWalk` and `ProduceRequest` agree on every input.
 
 use super::*;
 use crate::kafka::Api;
@@ -9,7 +9,7 @@ fn versions() -> impl Iterator<Item = Version> {
     Api::Produce.served().map(|number| Api::Produce.version(number).expect("a served version"))
 }
 
-/// What the walk saw, as the declared message would have it.
+/// Converts a `ProduceWalk` to the equivalent `ProduceRequest`.
 fn collected<'a>(walk: &ProduceWalk<'a>) -> ProduceRequest<'a> {
     let topics = walk.topics().map(|topic| TopicProduceData {
         name: topic.name,
@@ -27,7 +27,8 @@ fn collected<'a>(walk: &ProduceWalk<'a>) -> ProduceRequest<'a> {
     }
 }
 
-/// Both read the same from these bytes, or both refuse them; only the memory budget is the declared message's alone.
+/// Checks that both decoders return the same result or error. Only `ProduceRequest` has a memory
+/// budget.
 fn check(bytes: &[u8]) {
     for version in versions() {
         let mut from = Reader::request(bytes);
@@ -57,7 +58,7 @@ fn the_walk_sees_what_the_declared_message_says() {
             let mut bytes = Vec::new();
             request.encode(&mut bytes, version).expect("a sample fits its version");
             let walk =
-                ProduceWalk::new(&mut Reader::request(&bytes), version).expect("it is whole");
+                ProduceWalk::new(&mut Reader::request(&bytes), version).expect("a valid request");
             assert_eq!(collected(&walk), request);
             for cut in 0..bytes.len() {
                 check(&bytes[..cut]);
@@ -74,7 +75,7 @@ fn records_are_the_frames_own_bytes() {
     ProduceRequest::sample(&mut Sampler::new(true, false), version)
         .encode(&mut bytes, version)
         .expect("a sample fits its version");
-    let walk = ProduceWalk::new(&mut Reader::request(&bytes), version).expect("it is whole");
+    let walk = ProduceWalk::new(&mut Reader::request(&bytes), version).expect("a valid request");
     let frame = bytes.as_ptr_range();
     let mut seen = 0;
     for partition in walk.topics().flat_map(|topic| topic.partitions()) {
@@ -92,11 +93,11 @@ fn the_beginning_says_where_the_first_records_are() {
         let mut bytes = Vec::new();
         let request = ProduceRequest::sample(&mut Sampler::new(true, false), version);
         request.encode(&mut bytes, version).expect("a sample fits its version");
-        let walk = ProduceWalk::new(&mut Reader::request(&bytes), version).expect("it is whole");
+        let walk = ProduceWalk::new(&mut Reader::request(&bytes), version).expect("a valid request");
         let mut partitions = walk.topics().flat_map(|topic| topic.partitions());
         let first = partitions.next().and_then(|it| it.records).expect("a sample has records");
         let at = first.as_ptr().addr() - bytes.as_ptr().addr();
-        // Enough that the second topic and the partitions of the first could be behind it.
+        // A prefix may yield `None` if it is too short for the declared topic and partition counts.
         for have in at..=bytes.len() {
             let found = ProduceWalk::first_records_at(Reader::request(&bytes[..have]), version);
             assert!(found == Some(at) || found.is_none() && have < bytes.len(), "{have}");

@@ -1,4 +1,4 @@
-//! What coordinators say to each other.
+//! Sample messages between coordinators.
 
 use crate::native::{quorum, raft};
 

@@ -1,5 +1,5 @@
-//! Thousands of random lives of a group: requests that come late, twice or from the dead, members that vanish, a disk
-//! that is slow or refuses, restarts. What must hold is looked at after every step.
+//! Randomized tests of a classic group: late, duplicate and stale requests, crashing members, slow
+//! or failing writes, and restarts. Invariants are checked after every step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,7 +9,7 @@ use crate::scenario::lives;
 const STEPS: usize = 60;
 const CLIENTS: usize = 4;
 
-/// A small generator, so that a life is its seed.
+/// A small xorshift generator, so that each run is reproducible from its seed.
 struct Dice(u64);
 
 impl Dice {
@@ -25,7 +25,7 @@ impl Dice {
     }
 }
 
-/// What a client believes. It may be long out of date.
+/// A client's view of the group, which may be stale.
 #[derive(Clone, Default)]
 struct Client {
     id: String,
@@ -49,10 +49,10 @@ struct Life {
     asked: BTreeMap<Asker, Question>,
     next_asker: Asker,
     next_id: usize,
-    /// Records on their way to the disk, and what is on it.
+    /// Records being written, and (in `durable`) the last committed record.
     writing: VecDeque<(u64, Vec<u8>)>,
     durable: Vec<u8>,
-    /// The shares on disk, by generation and member.
+    /// The committed assignments, by generation and member ID.
     shares: BTreeMap<(i32, String), Vec<u8>>,
     leaders: BTreeMap<i32, String>,
     newest: i32,
@@ -108,7 +108,7 @@ impl Life {
                 let claim = Claim { member_id: &client.id, instance_id: client.fixed.as_deref() };
                 let code = self.group.heartbeat(now, claim, client.generation);
                 if code == ErrorCode::None {
-                    assert_eq!(client.generation, self.group.generation, "an old generation lives");
+                    assert_eq!(client.generation, self.group.generation, "stale generation accepted");
                 }
             }
             8 => {
@@ -123,7 +123,7 @@ impl Life {
                 self.wait(time);
             }
             _ if self.dice.one_in(6) => self.restart(),
-            // It forgets everything, as a process that was killed.
+            // The client loses all state, as if its process had been killed.
             _ => {
                 let fixed = self.clients[who].fixed.clone();
                 self.clients[who] = Client { fixed, ..Client::default() };
@@ -175,11 +175,11 @@ impl Life {
         self.group.sync(now, asker, sync, out);
     }
 
-    /// The oldest record gets to the disk, or is refused.
+    /// Completes the oldest pending write, successfully or with an error.
     fn disk(&mut self, now: Now, out: &mut Vec<Action>) {
         let Some((write, value)) = self.writing.pop_front() else { return };
         if self.dice.one_in(8) {
-            self.seen.insert("a record is refused");
+            self.seen.insert("a write fails");
             self.group.written(now, write, Err(ErrorCode::NotCoordinator), out);
             return;
         }
@@ -192,7 +192,7 @@ impl Life {
         self.group.written(now, write, Ok(()), out);
     }
 
-    /// The process dies and another reads what is on disk.
+    /// Simulates a coordinator restart: the group is restored from the last committed record.
     fn restart(&mut self) {
         self.seen.insert("a restart");
         self.asked.clear();
@@ -204,7 +204,7 @@ impl Life {
             let value = GroupMetadataValue::read(&self.durable).expect("our own record");
             Classic::restore(Rc::clone(&self.rules), &value, now)
         };
-        // What was never on disk may be counted again.
+        // Generation IDs that were never committed may be reused.
         self.newest = self.group.generation;
         self.leaders.retain(|generation, _| *generation <= self.group.generation);
         let newest = self.newest;
@@ -223,7 +223,7 @@ impl Life {
             let mut out = Vec::new();
             let now = self.now();
             self.group.tick(now, &mut out);
-            assert!(self.group.wake_at() > now.at, "it would be woken for ever");
+            assert!(self.group.wake_at() > now.at, "tick did not advance the deadline");
             self.hear(out);
             self.check();
         }
@@ -235,9 +235,9 @@ impl Life {
             match action {
                 Action::Write(write, value) => self.writing.push_back((write, value)),
                 Action::Joined(asker, told) => {
-                    let question = self.asked.remove(&asker).expect("nobody is answered twice");
+                    let question = self.asked.remove(&asker).expect("one response per request");
                     let Question::Join(who) = question else {
-                        assert!(matches!(question, Question::Join(_)), "a sync is told of a join");
+                        assert!(matches!(question, Question::Join(_)), "JoinGroup response to a sync");
                         continue;
                     };
                     let client = &mut self.clients[who];
@@ -246,14 +246,14 @@ impl Life {
                     } else if told.code.is_error() {
                         client.id = String::new();
                     } else {
-                        assert!(told.generation >= self.newest, "generations go back");
+                        assert!(told.generation >= self.newest, "generation decreased");
                         self.newest = told.generation;
                         if !told.members.is_empty() && !told.skip_assignment {
                             let leader = self
                                 .leaders
                                 .entry(told.generation)
                                 .or_insert(told.member_id.clone());
-                            assert_eq!(*leader, told.member_id, "two share out one generation");
+                            assert_eq!(*leader, told.member_id, "two leaders in one generation");
                             self.seen.insert("a leader");
                         }
                         client.generation = told.generation;
@@ -262,16 +262,16 @@ impl Life {
                     }
                 }
                 Action::Synced(asker, told) => {
-                    let question = self.asked.remove(&asker).expect("nobody is answered twice");
-                    assert!(matches!(question, Question::Sync(_)), "a join is told of a sync");
+                    let question = self.asked.remove(&asker).expect("one response per request");
+                    assert!(matches!(question, Question::Sync(_)), "SyncGroup response to a join");
                     if !told.code.is_error() {
-                        self.seen.insert("a share");
+                        self.seen.insert("an assignment");
                         let generation = self.group.generation;
                         let on_disk = self
                             .shares
                             .iter()
                             .any(|((of, _), share)| *of == generation && *share == told.share[..]);
-                        assert!(on_disk, "a share that a crash could take back was handed out");
+                        assert!(on_disk, "an assignment was sent before it was committed");
                     }
                 }
             }
@@ -282,21 +282,21 @@ impl Life {
         let group = &self.group;
         match group.state {
             State::Empty => assert!(group.members.is_empty(), "an empty group has members"),
-            State::PreparingRebalance => assert!(group.join_until.is_some(), "nobody ends it"),
+            State::PreparingRebalance => assert!(group.join_until.is_some(), "no join deadline"),
             State::CompletingRebalance | State::Stable => {
                 assert!(!group.members.is_empty(), "{:?} without members", group.state);
-                let leader = group.leader.as_ref().expect("somebody leads");
-                assert!(group.members.contains_key(leader), "the leader is gone");
+                let leader = group.leader.as_ref().expect("the group has a leader");
+                assert!(group.members.contains_key(leader), "the leader is not a member");
                 let protocol = group.protocol.as_ref().expect("a protocol was chosen");
                 let known = group.members.values().all(|member| member.knows(protocol));
-                assert!(known, "somebody does not know the protocol");
+                assert!(known, "a member does not support the selected protocol");
                 let joining = group.members.values().any(|member| member.joining.is_some());
-                assert!(!joining, "somebody waits for a join that is over");
+                assert!(!joining, "a JoinGroup is pending after the join phase");
             }
         }
         if group.state == State::Stable {
             let syncing = group.members.values().any(|member| member.syncing.is_some());
-            assert!(!syncing, "somebody waits for a share that is there");
+            assert!(!syncing, "a SyncGroup is pending in a stable group");
         }
         let waiting = group.members.values();
         let waiting = waiting.flat_map(|member| member.joining.into_iter().chain(member.syncing));
@@ -307,8 +307,9 @@ impl Life {
         let mut waiting: Vec<Asker> = waiting.chain(replaced).collect();
         waiting.sort_unstable();
         let asked: Vec<Asker> = self.asked.keys().copied().collect();
-        assert_eq!(asked, waiting, "a question is forgotten");
-        // While members are called to join anew, those who are gone do not count yet; static ones may be away.
+        assert_eq!(asked, waiting, "a pending request was lost");
+        // During a rebalance the group may still list departed members, and static members may be
+        // absent.
         let away = |member: &&Member| member.instance_id.is_none() || member.has_synced;
         let counted = match group.state {
             State::CompletingRebalance => group.members.values().filter(away).count(),
@@ -316,13 +317,13 @@ impl Life {
         };
         assert!(counted <= self.rules.size_max, "too many members");
         for (name, id) in &group.statics {
-            let member = group.members.get(id).expect("a static name without its member");
+            let member = group.members.get(id).expect("every instance ID maps to a member");
             assert_eq!(member.instance_id.as_ref(), Some(name));
         }
-        assert!(group.wake_at <= group.next_due(), "something is due while it sleeps");
+        assert!(group.wake_at <= group.next_due(), "wake_at is later than the next deadline");
     }
 
-    /// In the end nobody waits for ever.
+    /// Drains all writes and timeouts, then checks that every request got a response.
     fn end(&mut self) {
         while !self.writing.is_empty() {
             let now = self.now();
@@ -340,8 +341,8 @@ impl Life {
                 self.hear(out);
             }
         }
-        assert!(self.asked.is_empty(), "somebody waits for ever");
-        assert_eq!(self.group.state, State::Empty, "silent members live for ever");
+        assert!(self.asked.is_empty(), "a request never got a response");
+        assert_eq!(self.group.state, State::Empty, "inactive members did not expire");
     }
 }
 
@@ -357,10 +358,10 @@ fn whatever_happens_the_group_stays_sound() {
             life.end();
             life.seen
         });
-        assert!(outcome.is_ok(), "the life of seed {seed} went wrong, as told above");
+        assert!(outcome.is_ok(), "seed {seed} failed; see the panic above");
         seen.extend(outcome.unwrap_or_default());
     }
-    // A test that never meets them proves nothing.
-    let expected = ["a leader", "a record is refused", "a restart", "a share"];
+    // Check that the runs covered all of these events.
+    let expected = ["a leader", "a restart", "a write fails", "an assignment"];
     assert_eq!(seen.into_iter().collect::<Vec<_>>(), expected);
 }

@@ -1,6 +1,6 @@
-//! Thousands of random lives of a group: requests and answers that get lost, members that vanish or take their time to
-//! give partitions up, topics that come and go, a disk that is slow or refuses, restarts. What must hold is looked at
-//! after every step; in the end, when all is well again, everything must be shared out.
+//! Randomized tests of a consumer group: lost requests and responses, members that crash or revoke
+//! slowly, topics that are created and deleted, slow or failing writes, and restarts. Invariants
+//! are checked after every step. Once the faults stop, every partition must be assigned.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,7 +11,7 @@ const STEPS: usize = 80;
 const CLIENTS: usize = 5;
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 
-/// A small generator, so that a life is its seed.
+/// A small xorshift generator, so that each run is reproducible from its seed.
 struct Dice(u64);
 
 impl Dice {
@@ -27,8 +27,8 @@ impl Dice {
     }
 }
 
-/// A client as real ones are: one request at a time, and it reads a partition from when it was given to when it says
-/// that it reads it no more.
+/// A model of a real client. It has one request in flight at a time, and consumes a partition from
+/// its assignment until it reports the revocation.
 #[derive(Default)]
 struct Client {
     id: String,
@@ -37,29 +37,29 @@ struct Client {
     names: Vec<Rc<str>>,
     expression: Option<Rc<str>>,
     reads: Partitions,
-    /// What it was last told to read.
+    /// The last assignment that the client received.
     given: Partitions,
-    /// Its request under way, and what it goes by.
+    /// The ID of the client's in-flight request.
     asked: Option<Asker>,
-    /// The last answer was an error or never came, so it tells everything again.
+    /// The last request failed or got no response, so the next heartbeat must be a full request.
     tells_all: bool,
-    /// Its request under way tells everything.
+    /// The in-flight request is a full request.
     is_full: bool,
-    /// How it speaks the classic protocol, if it does.
+    /// Set if the client uses the classic protocol.
     classic: Option<Classic>,
 }
 
-/// A member of the classic protocol.
+/// The state of a client that uses the classic protocol.
 #[derive(Debug, Default, Clone, Copy)]
 struct Classic {
-    /// It keeps what it holds while it joins, and gives up only what it must.
+    /// The client keeps its partitions while it rejoins, and revokes only those it loses.
     keeps: bool,
     joins: bool,
     syncs: bool,
 }
 
 impl Client {
-    /// It has lost its place.
+    /// Resets the client after it was fenced or removed from the group.
     fn begin_anew(&mut self) {
         self.epoch = 0;
         self.reads.clear();
@@ -81,7 +81,7 @@ struct Life {
     asked: BTreeMap<Asker, usize>,
     next_asker: Asker,
     next_id: usize,
-    /// Records on their way to the disk, and what is on it.
+    /// Records being written, and (in `disk`) the committed records.
     writing: VecDeque<(u64, Records)>,
     disk: Disk,
     seen: BTreeSet<&'static str>,
@@ -128,7 +128,7 @@ impl Life {
         format!("m{}", self.next_id)
     }
 
-    /// Only members of the new protocol look out for new topics, so one of them is always there.
+    /// Only consumer-protocol heartbeats detect new topics, so client 0 always uses that protocol.
     fn choose_protocol(&mut self, who: usize) {
         let is_classic = who > 0 && self.dice.one_in(2);
         let keeps = self.dice.one_in(2);
@@ -149,7 +149,7 @@ impl Life {
             client.expression = Some(Rc::from(""));
             (classic.joins, classic.syncs) = (true, false);
         }
-        // A request under way does not tell this.
+        // An in-flight request does not include the new subscription.
         client.is_full = false;
     }
 
@@ -170,7 +170,7 @@ impl Life {
             16 => match self.dice.roll(3) {
                 0 => self.go(who),
                 1 => {
-                    // It dies; another process takes its place.
+                    // The client crashes and a new process replaces it.
                     self.seen.insert("a client dies");
                     self.clients[who].id = self.new_id();
                     self.choose_protocol(who);
@@ -190,7 +190,7 @@ impl Life {
             }
             18 if self.dice.one_in(4) => self.restart(),
             _ => {
-                // It gives its request up; the answer may still come and is not heard.
+                // The client abandons its request and ignores any late response.
                 let client = &mut self.clients[who];
                 if client.asked.take().is_some() {
                     client.tells_all = true;
@@ -215,7 +215,7 @@ impl Life {
         client.asked = Some(asker);
         let joins = client.epoch == 0;
         let all = joins || client.tells_all || self.dice.one_in(4);
-        // As long as it has not taken all that it was given it says nothing of what it holds, as Java's client does.
+        // Like the Java client, report owned partitions only after applying the whole assignment.
         let is_settled = client.reads == client.given;
         let tells_owned = joins || is_settled && (all || self.dice.one_in(2));
         client.is_full = all && tells_owned;
@@ -244,7 +244,7 @@ impl Life {
         self.hear(out, may_lose);
     }
 
-    /// One of the classic protocol asks what it has to ask next.
+    /// Sends a classic client's next request: JoinGroup, SyncGroup or Heartbeat.
     fn beat_classic(&mut self, who: usize, classic: Classic, may_lose: bool) {
         let now = self.now();
         self.next_asker += 1;
@@ -312,7 +312,7 @@ impl Life {
         self.hear(out, may_lose);
     }
 
-    /// It hears what became of its join or of its sync.
+    /// Handles a classic client's JoinGroup or SyncGroup response.
     fn hear_classic(&mut self, who: usize, reply: Reply) {
         let client = &mut self.clients[who];
         let Some(classic) = &mut client.classic else { return };
@@ -343,11 +343,11 @@ impl Life {
                 }
                 _ => client.begin_anew(),
             },
-            Reply::Told(_) | Reply::Streams(_) => unreachable!("it sent no such heartbeat"),
+            Reply::Told(_) | Reply::Streams(_) => unreachable!("heartbeat response to a classic client"),
         }
     }
 
-    /// It says goodbye, for ever or for a while if it is static.
+    /// Makes a client leave the group. A static member may leave temporarily.
     fn go(&mut self, who: usize) {
         let now = self.now();
         let id = self.new_id();
@@ -388,7 +388,7 @@ impl Life {
         self.choose_protocol(who);
         self.clients[who].begin_anew();
         self.subscribe(who);
-        self.seen.insert(if for_a_while { "a client is away" } else { "a client leaves" });
+        self.seen.insert(if for_a_while { "a client is restarting" } else { "a client leaves" });
         self.next_asker += 1;
         let asker = self.next_asker;
         self.asked.insert(asker, who);
@@ -397,7 +397,8 @@ impl Life {
         self.hear(out, true);
     }
 
-    /// It gives up what it must; when it has, it takes what it was given.
+    /// Revokes the partitions that the client lost. If there are none, starts consuming the new
+    /// assignment.
     fn obey(&mut self, who: usize) {
         let client = &mut self.clients[who];
         if client.classic.is_some() {
@@ -412,13 +413,13 @@ impl Life {
         }
     }
 
-    /// The oldest records get to the disk, or are refused.
+    /// Completes the oldest pending write, successfully or with an error.
     fn disk(&mut self, may_refuse: bool) {
         let Some((write, lines)) = self.writing.pop_front() else { return };
         let now = self.now();
         let mut out = Vec::new();
         if may_refuse && self.dice.one_in(8) {
-            self.seen.insert("records are refused");
+            self.seen.insert("write fails");
             self.group.written(now, write, Err(ErrorCode::NotCoordinator), &mut out);
         } else {
             self.disk.take(&lines);
@@ -427,7 +428,7 @@ impl Life {
         self.hear(out, may_refuse);
     }
 
-    /// The process dies and another reads what is on disk; what was under way may have got there.
+    /// Simulates a coordinator restart. A pending write may or may not have been committed.
     fn restart(&mut self) {
         self.seen.insert("a restart");
         for (_, lines) in std::mem::take(&mut self.writing) {
@@ -450,7 +451,7 @@ impl Life {
             let mut out = Vec::new();
             let now = self.now();
             self.group.tick(now, &mut out);
-            assert!(self.group.wake_at() > now.at, "it would be woken for ever");
+            assert!(self.group.wake_at() > now.at, "tick did not advance the deadline");
             self.hear(out, true);
             self.check();
         }
@@ -465,14 +466,14 @@ impl Life {
                     self.writing.push_back((write, lines));
                 }
                 Action::Tell(asker, reply) => {
-                    writeln!(self.trace, "{asker} {reply:?}").expect("text can be appended to");
-                    let who = self.asked.remove(&asker).expect("nobody is answered twice");
+                    writeln!(self.trace, "{asker} {reply:?}").expect("writing to a String cannot fail");
+                    let who = self.asked.remove(&asker).expect("one response per request");
                     let client = &mut self.clients[who];
                     if client.asked != Some(asker) {
                         continue;
                     }
                     if may_lose && self.dice.one_in(8) {
-                        self.seen.insert("an answer is lost");
+                        self.seen.insert("response is lost");
                         continue;
                     }
                     client.asked = None;
@@ -486,7 +487,7 @@ impl Life {
                     self.seen.insert(told.code.name());
                     match told.code {
                         ErrorCode::None => {
-                            assert!(told.epoch >= client.epoch, "a member's epoch goes back");
+                            assert!(told.epoch >= client.epoch, "member epoch decreased");
                             assert_eq!(told.member_id, client.id);
                             client.epoch = told.epoch;
                             client.tells_all &= !client.is_full;
@@ -513,30 +514,30 @@ impl Life {
         for (id, member) in &group.members {
             for partition in member.assigned.iter().chain(&member.revoking) {
                 let other = owners.insert(*partition, Rc::clone(id));
-                assert_eq!(other, None, "two hold {partition}");
+                assert_eq!(other, None, "two members own {partition}");
             }
             for partition in &member.target {
-                assert!(targets.insert(*partition), "two shall hold {partition}");
+                assert!(targets.insert(*partition), "{partition} is in two target assignments");
             }
             assert!(member.epoch <= group.target_epoch, "a member is ahead of its target");
             assert_eq!(member.state == MemberState::Revoking, !member.revoking.is_empty());
             let watched = member.state == MemberState::Revoking && member.classic.is_none();
             assert_eq!(watched, member.revoke_until.is_some());
             if let Some(name) = &member.instance_id {
-                assert_eq!(group.statics.get(name), Some(id), "a static name points elsewhere");
+                assert_eq!(group.statics.get(name), Some(id), "instance ID maps to another member");
             }
         }
-        assert_eq!(owners, group.owners, "who holds what is not what is noted");
+        assert_eq!(owners, group.owners, "owner index does not match the members");
         let names = group.members.values().filter(|member| member.instance_id.is_some()).count();
-        assert_eq!(names, group.statics.len(), "a static name without its member");
-        assert!(group.target_epoch <= group.epoch, "a target of the future");
-        assert!(group.wake_at <= group.next_due(), "something is due while it sleeps");
+        assert_eq!(names, group.statics.len(), "instance ID without a member");
+        assert!(group.target_epoch <= group.epoch, "target epoch exceeds group epoch");
+        assert!(group.wake_at <= group.next_due(), "wake_at is later than the next deadline");
         assert!(group.members.len() <= self.rules.size_max, "too many members");
         let waiting = group.waiting.iter().chain(group.writing.iter().flat_map(|one| &one.waiting));
         let mut waiting: Vec<Asker> = waiting.map(|(asker, _)| *asker).collect();
         waiting.sort_unstable();
-        assert_eq!(self.asked.keys().copied().collect::<Vec<_>>(), waiting, "a question is lost");
-        // The one that matters: no two members of the group read the same partition.
+        assert_eq!(self.asked.keys().copied().collect::<Vec<_>>(), waiting, "a pending request was lost");
+        // The main invariant: no two members of the group consume the same partition.
         let mut readers: BTreeMap<TopicPartition, &str> = BTreeMap::new();
         let members = self
             .clients
@@ -545,12 +546,13 @@ impl Life {
         for client in members {
             for partition in &client.reads {
                 let other = readers.insert(*partition, &client.id);
-                assert_eq!(other, None, "{partition} is read by two, the other is {}", client.id);
+                assert_eq!(other, None, "{partition} is also consumed by {}", client.id);
             }
         }
     }
 
-    /// Nothing gets lost any more, and everybody stays: it must come to rest with everything shared out.
+    /// Stops injecting faults, then checks that the group becomes stable with every partition
+    /// assigned.
     fn end(&mut self) {
         for client in &mut self.clients {
             client.tells_all |= client.asked.take().is_some();
@@ -579,15 +581,16 @@ impl Life {
                         && self.group.members.contains_key(client.id.as_str())
                 })
                 && self.now().at >= self.group.find_again;
-            // Long enough for expressions to have been tried on the last of the topics.
+            // Stay stable long enough for regular expressions to be resolved against the latest
+            // topics.
             rests = if at_rest { rests + 1 } else { 0 };
             if rests == 4 {
                 break;
             }
         }
-        assert!(self.asked.is_empty(), "somebody waits for ever");
-        assert_eq!(self.group.state(), State::Stable, "it does not come to rest");
-        assert_eq!(self.group.members.len(), CLIENTS, "somebody is not in, or is still");
+        assert!(self.asked.is_empty(), "a request never got a response");
+        assert_eq!(self.group.state(), State::Stable, "the group did not stabilize");
+        assert_eq!(self.group.members.len(), CLIENTS, "a member is missing or stale");
         let mut wanted = Partitions::new();
         let mut read = Partitions::new();
         for client in &self.clients {
@@ -603,10 +606,10 @@ impl Life {
                 }
             }
             let member = &self.group.members[client.id.as_str()];
-            assert_eq!(client.reads, member.target, "a client does not read what it shall");
+            assert_eq!(client.reads, member.target, "a client has not reached its target assignment");
             read.extend(&client.reads);
         }
-        assert_eq!(read, wanted, "something is read by nobody");
+        assert_eq!(read, wanted, "a subscribed partition has no consumer");
         assert_eq!(self.disk.restore(&self.rules, self.now()).owners, self.group.owners);
     }
 }
@@ -625,10 +628,10 @@ fn whatever_happens_no_partition_is_read_by_two() {
     let mut seen = BTreeSet::new();
     for seed in 1..=lives(2_000, 100_000) {
         let outcome = std::panic::catch_unwind(|| live(seed).seen);
-        assert!(outcome.is_ok(), "the life of seed {seed} went wrong, as told above");
+        assert!(outcome.is_ok(), "seed {seed} failed; see the panic above");
         seen.extend(outcome.unwrap_or_default());
     }
-    // A test that never meets them proves nothing.
+    // Check that the runs covered all of these events.
     let expected = [
         "FENCED_MEMBER_EPOCH",
         "GROUP_MAX_SIZE_REACHED",
@@ -641,12 +644,12 @@ fn whatever_happens_no_partition_is_read_by_two() {
         "a classic client leaves",
         "a client dies",
         "a client gives up",
-        "a client is away",
+        "a client is restarting",
         "a client leaves",
         "a request is lost",
         "a restart",
-        "an answer is lost",
-        "records are refused",
+        "response is lost",
+        "write fails",
     ];
     assert_eq!(seen.into_iter().collect::<Vec<_>>(), expected);
 }

@@ -1,4 +1,4 @@
-//! What follows from a topology with different topics.
+//! Tests of topology validation, and of the layout that results from different topic metadata.
 
 use std::cell::Cell;
 
@@ -8,10 +8,11 @@ use super::*;
 fn lay_out(told: StreamsTopology<'_>, topics: &[(&str, u32)]) -> Layout {
     let mut world = World::default();
     topics.iter().for_each(|(name, count)| world.set(name, *count));
-    Layout::new(&Topology::new(told).expect("a good one"), &world)
+    Layout::new(&Topology::new(told).expect("a valid topology"), &world)
 }
 
-/// What is said of it: how many tasks each part has, or what stands in the way, and what must be made.
+/// Summarizes a layout: the task count of each subtopology, the blocking status, and the topics to
+/// create.
 fn said(told: StreamsTopology<'_>, topics: &[(&str, u32)]) -> String {
     let layout = lay_out(told, topics);
     let parts = layout.parts.iter().map(|(id, part)| format!("{id}={}", part.tasks));
@@ -29,7 +30,7 @@ fn an_applications_own_topics_follow_from_those_that_it_reads() {
     assert_eq!(said(word_count(), &all), "0=3 1=3");
     let other = [("words", 3), ("by-word", 3), ("counts", 2)];
     assert_eq!(said(word_count(), &other), "IncorrectlyPartitionedTopics");
-    // The user may want another number of partitions from there on.
+    // The application may fix the partition count of a repartition topic.
     let mut fixed = word_count();
     fixed.subtopologies[1].repartition_source_topics[0].partitions = 5;
     assert_eq!(
@@ -59,7 +60,8 @@ fn settings_and_replicas_are_those_that_the_client_wants() {
     assert_eq!(lay_out(word_count(), &[("words", 1)]).missing[0].replication_factor, -1);
 }
 
-/// Joins what part 0 passes on with a topic, or with what it passes on as well.
+/// Builds a topology in which subtopology 1 joins (copartitions) the source and repartition topics
+/// with the given indexes.
 fn join(sources: &[i16], passed_on: &[i16]) -> StreamsTopology<'static> {
     let mut told = word_count();
     let part = &mut told.subtopologies[1];
@@ -75,7 +77,7 @@ fn join(sources: &[i16], passed_on: &[i16]) -> StreamsTopology<'static> {
 #[test]
 fn topics_that_are_joined_have_the_same_number_of_partitions() {
     let joined = join(&[0], &[0]);
-    // What is made here follows the others.
+    // The repartition topic takes the partition count of the topic it is joined with.
     let made = "0=2 1=6 MissingInternalTopics by-word/6 counts/6";
     assert_eq!(said(joined.clone(), &[("words", 2), ("people", 6)]), made);
     let mut fixed = joined;
@@ -87,7 +89,7 @@ fn topics_that_are_joined_have_the_same_number_of_partitions() {
 #[test]
 fn what_contradicts_itself_is_refused() {
     let refused = |told: StreamsTopology<'_>| {
-        Topology::new(told).expect_err("it should be refused").code
+        Topology::new(told).expect_err("an invalid topology").code
             == ErrorCode::StreamsInvalidTopology
     };
     assert!(refused(join(&[1], &[0])) && refused(join(&[0], &[-1])));
@@ -100,7 +102,7 @@ fn what_contradicts_itself_is_refused() {
     let mut unwritten = word_count();
     unwritten.subtopologies.remove(0);
     assert!(refused(unwritten));
-    // Parts that read only from each other.
+    // Subtopologies that read only from each other form a cycle.
     let mut circle = word_count();
     circle.subtopologies[0].source_topics.clear();
     circle.subtopologies[0].repartition_source_topics = vec![topic("back")];
@@ -118,13 +120,13 @@ fn what_contradicts_itself_is_refused() {
 fn the_same_topology_is_the_same_in_whatever_order_it_is_told() {
     let mut other = word_count();
     other.subtopologies.reverse();
-    assert!(Topology::new(other).expect("a good one") == Topology::new(word_count()).expect("too"));
+    assert!(Topology::new(other).expect("valid") == Topology::new(word_count()).expect("valid"));
     assert!(
-        Topology::new(copy()).expect("a good one") != Topology::new(word_count()).expect("too")
+        Topology::new(copy()).expect("valid") != Topology::new(word_count()).expect("valid")
     );
 }
 
-/// Parts of an application that keep no state, each with a topic of its own.
+/// Builds a topology of stateless subtopologies, each with its own source topic.
 fn many_parts(topics: &[String]) -> StreamsTopology<'_> {
     let part = |topic| Subtopology {
         subtopology_id: topic,
@@ -138,7 +140,7 @@ fn many_parts(topics: &[String]) -> StreamsTopology<'_> {
 fn an_application_may_have_many_small_parts() {
     for count in [30, 200, 10_000] {
         let names: Vec<String> = (0..count).map(|number| number.to_string()).collect();
-        let topology = Topology::new(many_parts(&names)).expect("an honest one");
+        let topology = Topology::new(many_parts(&names)).expect("a valid topology");
         assert_eq!(topology.told().subtopologies.len(), count);
     }
 }
@@ -155,7 +157,7 @@ fn there_are_no_more_tasks_than_can_be_written_down() {
     assert_eq!(said(1_001), (false, Some(Obstacle::IncorrectlyPartitionedTopics)));
 }
 
-/// Topics of which none is there but one, and how often somebody looked.
+/// Topic metadata that counts lookups.
 struct Watched {
     world: World,
     looks: Cell<usize>,
@@ -183,7 +185,7 @@ impl Topics for Watched {
 #[test]
 fn a_long_chain_of_parts_costs_no_more_than_its_length() {
     const PARTS: usize = 500;
-    // The first part reads what the second one writes, and so on; only the last one reads a topic that is there.
+    // Each subtopology reads what the next one writes. Only the last reads an existing topic.
     let names: Vec<String> = (0..=PARTS).map(|number| format!("{number:03}")).collect();
     let parts = names.windows(2).map(|pair| Subtopology {
         subtopology_id: &pair[0],
@@ -197,8 +199,8 @@ fn a_long_chain_of_parts_costs_no_more_than_its_length() {
     let told = StreamsTopology { epoch: 0, subtopologies: parts.collect() };
     let mut watched = Watched { world: World::default(), looks: Cell::new(0) };
     watched.world.set(&names[PARTS], 3);
-    let layout = Layout::new(&Topology::new(told).expect("a good one"), &watched);
+    let layout = Layout::new(&Topology::new(told).expect("a valid topology"), &watched);
     assert_eq!((layout.parts.len(), layout.own.len()), (PARTS, PARTS - 1));
     assert!(layout.own.values().all(|count| *count == 3));
-    assert!(watched.looks.get() < 10 * PARTS, "{} looks", watched.looks.get());
+    assert!(watched.looks.get() < 10 * PARTS, "{} lookups", watched.looks.get());
 }

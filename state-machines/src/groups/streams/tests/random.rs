@@ -1,6 +1,6 @@
-//! Thousands of random lives of a group: answers that get lost, processes that are killed and come back, members that take
-//! their time to give tasks up, a disk that refuses, other homes. Nobody may ever work on what somebody else works on; in the
-//! end, when all is well again, everything must be worked on.
+//! Randomized tests of a streams group: lost responses, killed and restarted processes, slow
+//! revocations, failing writes, and coordinator changes. No task may ever be active on two threads.
+//! Once the faults stop, every task must be active.
 
 use super::*;
 use crate::scenario::lives;
@@ -9,7 +9,7 @@ const STEPS: usize = 100;
 const PROCESSES: usize = 3;
 const THREADS: usize = 5;
 
-/// A small generator, so that a life is its seed.
+/// A small xorshift generator, so that each run is reproducible from its seed.
 struct Dice(u64);
 
 impl Dice {
@@ -25,15 +25,16 @@ impl Dice {
     }
 }
 
-/// A thread of a process, as Kafka Streams has them: it lets go of tasks before it says so, and begins new ones after that.
+/// A model of a Kafka Streams thread. It closes tasks before it reports their revocation, and
+/// starts new tasks after that.
 #[derive(Default)]
 struct Thread {
     id: String,
     epoch: i32,
     holds: Tasks,
-    /// What it was last told to hold.
+    /// The last assignment that the thread received.
     given: Tasks,
-    /// Whether the group has heard what it holds.
+    /// Whether the group coordinator has received the thread's owned tasks.
     is_known: bool,
 }
 
@@ -84,7 +85,7 @@ impl Life {
         Now { at: Nanos::ZERO + self.at, wall_ms: 0 }
     }
 
-    /// What became of the records; gives what the group tells then.
+    /// Completes the writes in `actions`, and returns the resulting heartbeat response.
     fn carry_out(&mut self, actions: Vec<Action>) -> Option<Told> {
         let mut actions = VecDeque::from(actions);
         let mut last = None;
@@ -94,7 +95,7 @@ impl Life {
                 Action::Tell(_, other) => panic!("{other:?}"),
                 Action::Write(write, lines) => {
                     let fails = !self.is_calm && self.dice.one_in(8);
-                    // It may be on disk though nobody knows.
+                    // A write that is reported as failed may still have been committed.
                     if !fails || self.dice.one_in(2) {
                         self.disk.take(&lines);
                     }
@@ -118,8 +119,9 @@ impl Life {
         let mut beat = beat(&thread.id, thread.epoch);
         beat.client_id = format!("thread-{who}");
         beat.process_id = (thread.epoch == 0).then(|| format!("p{}", who % PROCESSES));
-        // While it takes what it was given it says nothing of what it holds: it would be taken for one that has let go, and only
-        // the check of its commits would keep its work from counting twice.
+        // A thread reports no owned tasks while it applies an assignment. Otherwise the group would
+        // consider its tasks revoked, and only commit validation would prevent duplicate
+        // processing.
         let tells = !thread.is_known && thread.holds == thread.given;
         beat.owned = tells.then(|| thread.holds.clone());
         thread.is_known = false;
@@ -143,7 +145,7 @@ impl Life {
         }
     }
 
-    /// Does what it was told: first it lets go, and what is new it takes when that has been heard.
+    /// Applies the thread's last assignment, which the next heartbeat reports.
     fn settle(&mut self, who: usize) {
         let thread = &mut self.threads[who];
         thread.holds = thread.given.clone();
@@ -155,7 +157,7 @@ impl Life {
         let who = self.dice.roll(THREADS);
         match self.dice.roll(40) {
             0 => {
-                // Killed, and started again in the same directory.
+                // The thread is killed and restarted with the same state directory.
                 self.threads[who] = self.new_thread();
             }
             1 => self.group = self.disk.restore(self.now()),
@@ -171,19 +173,19 @@ impl Life {
         for (who, thread) in self.threads.iter().enumerate() {
             for task in &thread.holds.active {
                 if !active.insert(task) {
-                    return Err(format!("{task:?} is worked on twice"));
+                    return Err(format!("{task:?} is active on two threads"));
                 }
             }
             for task in thread.holds.roles().into_iter().flatten() {
                 if !states.insert((who % PROCESSES, task)) {
-                    return Err(format!("{task:?} is twice in one process"));
+                    return Err(format!("{task:?} is held twice by one process"));
                 }
             }
         }
         Ok(())
     }
 
-    /// Everything goes well from now on.
+    /// Stops injecting faults, then checks that the group becomes stable with all tasks assigned.
     fn calm_down(&mut self) -> Result<(), String> {
         self.is_calm = true;
         for _round in 0..30 {
@@ -200,7 +202,7 @@ impl Life {
         let wanted = tasks * self.rules.copies.min(PROCESSES - 1);
         if (active, copies, self.group.state()) != (2 * tasks, wanted, "Stable") {
             let group = &self.group;
-            return Err(format!("{active} and {copies} of {tasks} in the end: {group:?}"));
+            return Err(format!("{active} active, {copies} standby for {tasks} partitions: {group:?}"));
         }
         Ok(())
     }
@@ -213,9 +215,9 @@ fn nobody_works_on_what_somebody_else_works_on() {
         for step in 0..STEPS {
             life.step();
             let checked = life.check();
-            assert!(checked.is_ok(), "life {seed}, step {step}: {checked:?}");
+            assert!(checked.is_ok(), "seed {seed}, step {step}: {checked:?}");
         }
         let checked = life.calm_down();
-        assert!(checked.is_ok(), "life {seed}: {checked:?}");
+        assert!(checked.is_ok(), "seed {seed}: {checked:?}");
     }
 }

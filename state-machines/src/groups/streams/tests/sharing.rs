@@ -1,4 +1,4 @@
-//! Who gets which tasks.
+//! Tests of the task assignor.
 
 use super::super::assign::{Candidate, assign};
 use super::*;
@@ -11,7 +11,7 @@ fn parts(stateful: i32, stateless: i32) -> BTreeMap<Arc<str>, Part> {
     ])
 }
 
-/// Shares out among members of these processes, that had `before`.
+/// Runs the assignor for members of `processes` whose previous assignments are `before`.
 fn share(
     processes: &[&str],
     before: &[Tasks],
@@ -53,7 +53,7 @@ fn everybody_gets_the_same_and_little_moves() {
                 let (least, most) = spread(&first, count);
                 assert!(most - least <= 1, "{members} members, {stateful}+{stateless}: {first:?}");
             }
-            // The same again changes nothing; one member more takes its own share, and not more.
+            // Reassigning changes nothing, and an added member takes only its fair share.
             assert_eq!(share(&names[..members], &first, &parts, 0), first);
             let more = share(&names, &first, &parts, 0);
             let (least, most) = spread(&more, |it| it.active.len());
@@ -75,15 +75,15 @@ fn copies_are_kept_by_other_processes_and_take_over() {
         let holders: BTreeSet<&str> = holders.map(|(_, name)| name).collect();
         assert_eq!(holders.len(), 2, "{first:?}");
     }
-    // There are only three processes, so two copies are the most.
+    // With three processes, each task can have at most two standbys.
     let many = share(&names, &[], &parts, 5);
     assert_eq!(many.iter().map(|it| it.standby.len()).sum::<usize>(), 12);
-    // `p` dies: whoever has a copy of what it worked on takes over.
+    // `p` fails: each of its active tasks moves to the member that has the standby.
     let left = share(&names[2..], &first[2..], &parts, 1);
     for (before, after) in first[2..].iter().zip(&left) {
         assert_eq!(after.active, &before.active | &before.standby, "{first:?} {left:?}");
     }
-    // `r` dies: both threads with a copy have enough to do, and nothing moves to make room there.
+    // `r` fails: the remaining members end up balanced, and none of their active tasks moves.
     let left = share(&names[..3], &first[..3], &parts, 1);
     assert_eq!(spread(&left, |it| it.active.len()), (2, 2), "{first:?} {left:?}");
     assert_eq!(moved(&first[..3], &left), 0, "{first:?} {left:?}");

@@ -1,18 +1,22 @@
-//! Random lives of a window. A model remembers of each record who has it and what was said of it; after each step:
+//! Randomized tests of the window against a model of each record's owner and acknowledgements.
+//! After every step:
 //!
-//! * a record is handed out to nobody while somebody has it, and never again once it was accepted or given up;
-//! * it is handed out no more often than the group allows, and its count rises by one each time, but after a restart;
-//! * of a key it is the first that is not finished, and nobody has another one;
-//! * the window is small, and its spans cover it without holes.
+//! * a record is never delivered while it is acquired, or after it was accepted or archived;
+//! * its delivery count stays within the limit and increases by one per delivery, except across a
+//!   restart;
+//! * a delivered record is the first unfinished one of its key, and no other record of that key is
+//!   acquired;
+//! * the window is small, and its spans cover it without gaps.
 //!
-//! In the end, when members do their work, start gets to the end of the log.
+//! Finally, once a member accepts all remaining records, the start offset reaches the end of the
+//! log.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::scenario::lives;
 
-/// Numbers that follow from a seed.
+/// A pseudo-random generator, so that each run is reproducible from its seed.
 struct Dice(u64);
 
 impl Dice {
@@ -31,7 +35,7 @@ impl Dice {
 struct Record {
     owner: Option<(String, Nanos)>,
     deliveries: u16,
-    /// Deliveries that were still open at a restart, and are not remembered.
+    /// Deliveries that were unacknowledged at a restart, and so were not counted.
     forgotten: u16,
     is_done: bool,
 }
@@ -90,25 +94,26 @@ impl Life {
         for one in &got {
             for offset in one.first..=one.last {
                 let batch = self.log.iter().find(|it| (it.first..=it.last).contains(&offset));
-                assert!(batch.is_some_and(|it| it.counts), "{offset} is no record");
+                assert!(batch.is_some_and(|it| it.counts), "{offset} is not a deliverable record");
                 let record = self.records.entry(offset).or_default();
-                assert!(!record.is_done, "{offset} is handed out though it is done");
-                assert!(record.owner.is_none(), "{offset} is handed out though somebody has it");
+                assert!(!record.is_done, "{offset} was delivered after it finished");
+                assert!(record.owner.is_none(), "{offset} was delivered while acquired");
                 record.deliveries += 1;
                 assert_eq!(one.count, record.deliveries - record.forgotten, "{offset}");
-                assert!(one.count <= self.rules.deliveries_max, "{offset} comes too often");
+                assert!(one.count <= self.rules.deliveries_max, "{offset} exceeds the delivery limit");
                 record.owner = Some((member.to_owned(), until));
             }
         }
         got.iter().flat_map(|one| one.first..=one.last).for_each(|offset| self.check_key(offset));
         if ask.exactly {
             let records: i64 = got.iter().map(|one| one.last - one.first + 1).sum();
-            assert!(records <= ask.records, "more than was wanted");
+            assert!(records <= ask.records, "the record limit was exceeded");
         }
         got.len()
     }
 
-    /// Nobody has another record of its key, and those before it are finished.
+    /// Checks that no other record with this record's key is acquired, and that all earlier ones
+    /// are finished.
     fn check_key(&self, offset: i64) {
         let key = |it: &Batch| it.key.filter(|_| it.first >= self.log_start);
         let Some(its) = self.log.iter().find(|it| it.first == offset).and_then(key) else { return };
@@ -145,7 +150,7 @@ impl Life {
         };
         let all_its = (first..=last).all(is_its);
         let done = self.window.acknowledge(self.now, member, &[batch], &self.rules);
-        assert_eq!(done.is_ok(), all_its, "{member} says {types:?} of {first} to {last}: {done:?}");
+        assert_eq!(done.is_ok(), all_its, "{member} acknowledges {types:?} for {first} to {last}: {done:?}");
         if !all_its {
             return;
         }
@@ -154,11 +159,11 @@ impl Life {
                 2 => self.gave_back(offset),
                 4 => {
                     let until = self.now + self.rules.lock;
-                    let record = self.records.get_mut(&offset).expect("it is its own");
+                    let record = self.records.get_mut(&offset).expect("the member owns the record");
                     record.owner = Some((member.to_owned(), until));
                 }
                 _ => {
-                    let record = self.records.get_mut(&offset).expect("it is its own");
+                    let record = self.records.get_mut(&offset).expect("the member owns the record");
                     (record.owner, record.is_done) = (None, true);
                 }
             }
@@ -223,7 +228,8 @@ impl Life {
         assert_eq!(Window::restore(&self.window.keep()).keep(), self.window.keep());
     }
 
-    /// Somebody does all the work that is left.
+    /// Lets one member accept all remaining records, and checks that the window reaches the end of
+    /// the log.
     fn finish(&mut self) {
         let end = self.log.last().expect("there are batches").last + 1;
         for _ in 0..10_000 {
@@ -246,15 +252,15 @@ impl Life {
                     acknowledge_types: vec![1],
                 };
                 let done = self.window.acknowledge(self.now, "a", &[batch], &self.rules);
-                done.expect("it is its own");
-                let record = self.records.get_mut(&offset).expect("it is there");
+                done.expect("the member owns the record");
+                let record = self.records.get_mut(&offset).expect("the record is in the model");
                 (record.owner, record.is_done) = (None, true);
             }
             if self.window.start >= end {
                 return;
             }
         }
-        panic!("start stands at {} of {end}: {:?}", self.window.start, self.window);
+        panic!("start offset is stuck at {} of {end}: {:?}", self.window.start, self.window);
     }
 }
 
